@@ -39,6 +39,27 @@ pub(crate) fn fails(command: &mut Command, code: i32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hash_fails_for_damage_that_no_client_has_read() {
+    const VALUE: &str = "no client reads this value";
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    succeeds(&mut cluster.quorate_command(&["call", "set", "key=a", &format!("value={VALUE}")]));
+    succeeds(&mut cluster.quorate_command(&["cluster", "hash"]));
+
+    cluster.stop_node(follower).await.unwrap();
+    let file = cluster.data_dir(follower).join("state.redb");
+    let mut bytes = fs::read(&file).unwrap();
+    while let Some(at) = bytes.windows(VALUE.len()).position(|found| found == VALUE.as_bytes()) {
+        bytes[at] ^= 1;
+    }
+    fs::write(file, bytes).unwrap();
+    cluster.restart_node(follower).unwrap();
+    cluster.wait_until_ready(follower).await.unwrap();
+    let errors = fails(&mut cluster.quorate_command(&["cluster", "hash"]), 5);
+    assert!(errors.contains("the data on disk was not compared"), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_of_a_moved_node_has_its_new_address_without_a_majority() {
     let mut cluster = Cluster::start_with(tiny(3)).await.unwrap();
     cluster.wait_for_leader().await.unwrap();

@@ -7,14 +7,14 @@ use futures::future::join_all;
 use quorate_client::{CallError, CallRejection};
 use quorate_core::pauses::PAUSED;
 use quorate_protocol::NodeId;
-use quorate_tests::tally::Tally;
+use quorate_tests::tally::{TRAPS_AT_SESSION_END, Tally};
 use quorate_tests::till::till_with_schema;
 use quorate_tests::{Cluster, Settings, kv, wait_for};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use crate::clients::client;
-use crate::health::succeeds;
+use crate::health::{fails, succeeds};
 use crate::live::open;
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> String {
@@ -217,6 +217,19 @@ async fn status_names_a_failure_that_no_caller_sees() {
         cluster.quorate_command(&["cluster", "status"]).output().unwrap();
     let status = String::from_utf8([stdout, stderr].concat()).unwrap();
     assert!(status.contains("the hook session-start failed"), "{status}");
+}
+
+#[tokio::test]
+async fn status_fails_while_the_hook_for_an_ended_session_traps() {
+    let module = NamedTempFile::with_suffix(".wasm").unwrap();
+    let tally = Tally { hook: TRAPS_AT_SESSION_END, ..Tally::new(1, 1) };
+    fs::write(module.path(), tally.wasm()).unwrap();
+    let cluster = single_node(&module).await;
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    run(&cluster, &["cluster", "status", "--wait", "1m"]);
+    client.close().await.unwrap();
+    let errors = fails(&mut cluster.quorate_command(&["cluster", "status"]), 5);
+    assert!(errors.contains("the hook session-end fails for session"), "{errors}");
 }
 
 #[tokio::test]

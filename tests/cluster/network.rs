@@ -52,7 +52,7 @@ impl Network {
         for server in 1..=nodes {
             network.start(server, &format!("orders/seat-{server}"));
         }
-        network.quorate("cluster form");
+        network.quorate(&format!("cluster form --endpoints {}", endpoints()[..nodes].join(",")));
         Some(network)
     }
 

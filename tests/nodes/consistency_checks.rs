@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use memory::{Cluster, Host, NODES, done, get, set, value, wait_until};
+use quorate_admin_api::DiskComparison;
 use quorate_core::query;
 use quorate_node::StartError;
 use quorate_raft::machine::consistency_checks::{ConsistencyStatus, Digest};
@@ -113,6 +114,13 @@ async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
     assert!(!serves());
     assert!(!cluster.hosts.values().any(Host::has_failed));
 
+    // A restart does not end the dispute.
+    for node in [leader, broken] {
+        let disk = cluster.stop_node(node).await;
+        cluster.start_node(node, disk).await;
+        assert!(matches!(status(&cluster, node), ConsistencyStatus::Undecided { .. }));
+    }
+
     // The third node returns, and agrees with the sound one. So the broken node stops.
     cluster.start_node(missing, disk).await;
     cluster.fail_node(broken).await;
@@ -192,4 +200,46 @@ async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(41, set("a", "b")).await, done());
     assert!(!cluster.hosts.values().any(Host::has_failed));
+}
+
+/// Compares all stored data as `quorate cluster hash` does. Returns the result of each range, up to the first failure.
+async fn compare_disks(cluster: &Cluster) -> Vec<DiskComparison> {
+    let leader = &cluster.hosts[&cluster.leader().await].group;
+    let mut ranges: Vec<DiskComparison> = Vec::new();
+    loop {
+        let after = ranges.last().map(|range| range.index);
+        let range = leader.compare_disks(after, Duration::from_secs(10)).await.unwrap();
+        let is_over = range.is_last || !range.different.is_empty() || !range.unread.is_empty();
+        ranges.push(range);
+        if is_over {
+            return ranges;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn comparison_of_disks_reads_each_range() {
+    // No check runs in the background, and the code of the module fills the first range.
+    let mut cluster = Cluster::start_with(|_, setup| {
+        setup.settings.tuning.consistency_check_bytes = memory::KV.len() / 2;
+    })
+    .await;
+    let broken = cluster.follower(cluster.leader().await);
+    break_disk(&mut cluster, broken).await;
+    // The leader chooses ranges by the data in its file.
+    for host in cluster.hosts.values() {
+        host.group.state().flush_memtable().await.unwrap();
+    }
+    let ranges = compare_disks(&cluster).await;
+    let [_, .., last] = &ranges[..] else { panic!("{ranges:?}") };
+    assert!(last.is_last && last.different.is_empty() && last.unread.is_empty(), "{last:?}");
+
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set(POISONED_KEY, "value")).await, done());
+    let last = compare_disks(&cluster).await.pop().unwrap();
+    assert_eq!(last.different, [broken.to_string()]);
+
+    cluster.fail_node(broken).await;
+    let last = compare_disks(&cluster).await.pop().unwrap();
+    assert!(last.unread.contains_key(&broken.to_string()), "{last:?}");
 }

@@ -53,8 +53,11 @@ async fn any_one_node_passes_the_command_on_and_a_repeat_changes_nothing() {
         assert_no_cluster(&cluster).await;
         let problem = cluster.hosts[&2].group.health().problem.unwrap();
         assert!(problem.contains("`quorate cluster form`"), "{problem}");
+        let formation = cluster.hosts[&asked].group.formation();
+        assert!(formation.founders().await.unwrap().into_keys().eq(1..=3));
         assert!(form(&cluster, asked).await.unwrap());
         assert!(!form(&cluster, asked).await.unwrap());
+        assert!(formation.founders().await.unwrap().is_empty());
         cluster.wait_for_members(&[1, 2, 3]).await;
     }
 }

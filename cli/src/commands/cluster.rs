@@ -40,7 +40,7 @@ pub(crate) enum ClusterCommand {
     /// Keep a node from leading, until it restarts
     #[command(after_help = drain::HELP)]
     Drain(DrainArgs),
-    /// Compare the data of all nodes at one log position
+    /// Read and compare the data of all nodes
     #[command(after_help = hash::HELP)]
     Hash,
 }

@@ -15,6 +15,7 @@
 //!   and taken within the last hour.
 //! - `POST /v1/form` forms a cluster of the nodes that wait for it, and returns [`Formed`]. Its error `not-formed` has
 //!   the status 503 while one of these nodes does not answer, and otherwise 409.
+//! - `GET /v1/form` makes the same checks, but forms nothing, and returns the [`Founders`].
 //! - `POST /v1/drain` takes a [`Drain`], which keeps the node from leading, or lets it lead again. A restart also ends
 //!   the drain.
 //!
@@ -26,6 +27,8 @@
 //! status is 400 for any other address, and 502 if the member cannot be reached.
 //!
 //! `POST /v1/tunnel?to=ENDPOINT` does the same for the client endpoint of a member.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +100,13 @@ pub struct OpenSeat {
     pub node_id: u64,
     /// RFC 3339.
     pub valid_until: String,
+}
+
+/// The nodes that would form a new cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Founders {
+    /// The random id of each node's data directory, by the id of the node. Empty if the cluster exists already.
+    pub incarnations: BTreeMap<String, String>,
 }
 
 /// The result of `quorate cluster form`.

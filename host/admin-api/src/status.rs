@@ -5,11 +5,15 @@
 //!   majority.
 //! - `GET /v1/status/readiness` runs the checks of `/readyz`, and returns the [`ReadinessInfo`].
 //! - `GET /v1/hash[?index=N][&wait-ms=M]` returns the [`HashAt`] log entry N, by default the newest. It waits up to M
-//!   milliseconds for that entry.
+//!   milliseconds for that entry. The hash covers what the node has applied, and reads no stored data.
+//! - `POST /v1/hash/disks?wait-ms=M[&after=N]` (leader) has all members read a range of their stored data, and returns a
+//!   [`DiskComparison`]. The first request compares the first range. Pass its `index` as N to get the next one.
 //!
 //! The probe `GET /livez` answers 200 while the process runs. `GET /readyz` answers 200 if the node can serve, and
 //! otherwise 503. It runs several named checks, and its parameter `exclude` leaves one out. The check `leader` cannot
 //! be left out.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +30,9 @@ pub struct Status {
     pub cluster_name: String,
     /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
     pub cluster_id: Option<String>,
+    /// Random id of the data directory, in hexadecimal. Absent while the node starts, and in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<String>,
     pub role: Role,
     /// Null unless the node has contact with a leader and a majority.
     #[serde(with = "text::option")]
@@ -58,6 +65,9 @@ pub struct Status {
     /// Number of failed calls of timers and other hooks, since the cluster began. Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_hooks: Option<u64>,
+    /// A warning that the module has failed at the end of a session or at an acknowledgement, and no retry has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_hook: Option<String>,
     /// Members of the cluster, by id.
     pub members: Vec<MemberInfo>,
     /// Hash of the state at `applied_index`, in hexadecimal.
@@ -252,4 +262,21 @@ pub struct HashAt {
     pub index: u64,
     /// Hexadecimal.
     pub hash: String,
+}
+
+/// The result of comparing one range of each member's stored data with the leader's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DiskComparison {
+    /// The log entry of the comparison.
+    #[serde(with = "text")]
+    pub index: u64,
+    /// The range ends with the last key.
+    pub is_last: bool,
+    #[serde(with = "text")]
+    pub leader: u64,
+    /// The ids of the members whose data differs from the leader's.
+    pub different: Vec<String>,
+    /// The reason for each member that was not compared, by its id.
+    pub unread: BTreeMap<String, String>,
 }

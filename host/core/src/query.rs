@@ -9,6 +9,7 @@ use quorate_protocol::{Generation, RequestId, SessionId};
 use crate::access::AccessList;
 use crate::apply::activation;
 use crate::codec::RecordReader;
+use crate::keys::TimerEvent;
 use crate::limits::Limits;
 use crate::module::{Manifest, ModuleHash, Modules};
 use crate::module_input::{CallHeader, tag};
@@ -279,7 +280,7 @@ pub fn outbox(
 pub struct DueTimer {
     /// Replicated time, in microseconds since the Unix epoch.
     pub due_us: u64,
-    /// Encoded [`TimerEvent`](keys::TimerEvent).
+    /// Encoded [`TimerEvent`].
     pub name: Vec<u8>,
 }
 
@@ -306,6 +307,23 @@ pub fn due_timers(
 pub fn next_timer(state: &dyn StateView) -> Result<Option<u64>, Fault> {
     // Ask for the first timer that is due at the end of time.
     Ok(due_timers(state, u64::MAX - 1, 1)?.first().map(|timer| timer.due_us))
+}
+
+/// Returns an event of a session at which the module has failed, and which waits for its next attempt.
+pub fn failed_session_event(state: &dyn StateView) -> Result<Option<TimerEvent<'static>>, Fault> {
+    let (start, end) = keys::hook_timers();
+    let mut event = None;
+    state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
+        event = match key.get(1..).and_then(TimerEvent::from_name) {
+            Some(TimerEvent::SessionEnd(session)) => Some(TimerEvent::SessionEnd(session)),
+            Some(TimerEvent::Acknowledgement(session)) => {
+                Some(TimerEvent::Acknowledgement(session))
+            }
+            Some(TimerEvent::Module(_)) | None => None,
+        };
+        Visit::Stop
+    })?;
+    Ok(event)
 }
 
 /// Everything that is needed to run queries over one view of the state: the module, its limits, and the header of its

@@ -11,6 +11,7 @@ mod backup;
 mod clients;
 mod corrections;
 mod data;
+mod disks;
 mod error;
 mod hash;
 mod levels;
@@ -70,6 +71,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
     Router::new()
         .route("/v1/status", get(status::status))
         .route(readiness::PATH, get(readiness::show))
+        .route(disks::PATH, post(disks::compare))
         .route("/v1/service", get(service::show))
         .route("/v1/split", get(split::show).post(split::change))
         .route("/v1/split/check", post(split::check))
@@ -93,7 +95,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/members", get(members::list))
         .route("/v1/members/{id}/remove", post(members::remove))
         .route("/v1/seats/{seat}/open", post(members::open_seat))
-        .route("/v1/form", post(members::form))
+        .route("/v1/form", get(members::founders).post(members::form))
         .route("/v1/members/{id}/lead", post(members::lead))
         .route("/v1/drain", post(members::drain))
         .route("/v1/modules", get(module_overview::show).post(modules::upload))
@@ -119,7 +121,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
 
 async fn unknown_path() -> HttpError {
     let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/status/readiness, \
-                /v1/hash, /v1/payloads/convert, \
+                /v1/hash, /v1/hash/disks, /v1/payloads/convert, \
                 /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                 /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
                 /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/pauses, /v1/data/corrections, \

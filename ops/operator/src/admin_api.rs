@@ -9,11 +9,11 @@ use hyper::Method;
 use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
-    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
-    JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview, OpenSeat,
-    PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo, SessionInfo, SessionPage,
-    SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status,
-    UploadedModuleInfo,
+    CorrectionRequest, DataAt, DiskComparison, Done, Drain, DryRunReport, Entries, EntrySelection,
+    Formed, Founders, HashAt, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
+    ModuleOverview, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo,
+    SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply,
+    SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_core::split::SplitId;
 use quorate_protocol::SessionId;
@@ -76,9 +76,18 @@ impl AdminClient {
     /// has applied that entry.
     pub async fn hash(&self, index: Option<u64>) -> Result<HashAt> {
         let Some(index) = index else { return self.get("/v1/hash").await };
+        self.get(&format!("/v1/hash?index={index}&wait-ms={}", self.hash_wait_ms())).await
+    }
+
+    /// Has the leader compare the next range of the stored data, after that of the log entry `after`.
+    pub(crate) async fn compare_disks(&self, after: Option<u64>) -> Result<DiskComparison> {
+        let after = after.map_or_else(String::new, |after| format!("&after={after}"));
+        self.post(&format!("/v1/hash/disks?wait-ms={}{after}", self.hash_wait_ms()), &()).await
+    }
+
+    fn hash_wait_ms(&self) -> u128 {
         let time_left = self.deadline.saturating_duration_since(Instant::now());
-        let wait_ms = time_left.saturating_sub(HASH_ANSWER_TIME).as_millis();
-        self.get(&format!("/v1/hash?index={index}&wait-ms={wait_ms}")).await
+        time_left.saturating_sub(HASH_ANSWER_TIME).as_millis()
     }
 
     /// Converts a payload to JSON or back.
@@ -198,6 +207,11 @@ impl AdminClient {
     /// its data, and the next node in it gets a new id.
     pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat> {
         self.post(&format!("/v1/seats/{seat}/open"), &()).await
+    }
+
+    /// Gets the nodes that [`Self::form`] would make members.
+    pub(crate) async fn founders(&self) -> Result<Founders> {
+        self.get("/v1/form").await
     }
 
     /// Forms a new cluster of the nodes that wait for it.

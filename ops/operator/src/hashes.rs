@@ -1,8 +1,8 @@
 //! Compares the data of all nodes while the cluster runs, for `quorate cluster hash`.
 //!
 //! There are two kinds of evidence. Each node keeps a *hash* of its state after each recent log entry, which covers
-//! what the node has applied. The nodes also run *consistency checks* among themselves, which cover the data on
-//! their disks.
+//! what the node has applied. *Consistency checks* cover the data on the disks. The nodes run them in the background,
+//! and this comparison has the leader run a whole round of them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,9 @@ use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::{CliError, Cluster, ErrorKind, RequestError, Result, Slug};
+use crate::{
+    AdminClient, CliError, Cluster, ErrorKind, RequestError, Result, Slug, UnconfirmedPolicy,
+};
 
 type HashAnswer = Result<HashAt, RequestError>;
 
@@ -21,9 +23,15 @@ type HashAnswer = Result<HashAt, RequestError>;
 pub struct HashComparison {
     /// The log index at which the hashes were compared.
     pub index: String,
-    /// True if all nodes have returned the same hash, and no consistency check has failed.
+    /// True if all nodes have returned the same hash, and have read the same data from their disks.
     pub equal: bool,
     pub nodes: Vec<NodeHash>,
+    /// A sentence for each node whose stored data differs from the leader's.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    different_disks: Vec<String>,
+    /// The reasons why some stored data was not compared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unread_disks: Vec<String>,
 }
 
 /// The answer of one node: a hash or an error.
@@ -41,7 +49,8 @@ pub struct NodeHash {
 }
 
 impl Cluster {
-    /// Compares all members at one log index. Waits for nodes that are behind, up to the timeout.
+    /// Compares the hashes of all members at one log index, and then all their stored data. The timeout is for each
+    /// step, such as waiting for a node that is behind.
     ///
     /// # Errors
     /// If no node returns a hash. For all other failures, see [`HashComparison::verdict`].
@@ -52,7 +61,38 @@ impl Cluster {
         let requests =
             members.iter().map(async |member| self.node(&member.admin, deadline).status().await);
         comparison.add_consistency_checks(join_all(requests).await);
+        if comparison.equal {
+            if let Err(error) = Box::pin(self.compare_disks(&mut comparison)).await {
+                comparison.unread_disks.push(error.message());
+            }
+            comparison.equal =
+                comparison.different_disks.is_empty() && comparison.unread_disks.is_empty();
+        }
         Ok(comparison)
+    }
+
+    /// Goes through the stored data, and stops at the first range that differs, or that a node has not read.
+    async fn compare_disks(&self, comparison: &mut HashComparison) -> Result<()> {
+        let mut leader = self.leader(self.deadline());
+        let mut after = None;
+        loop {
+            leader.deadline.allow(self.timeout());
+            let compare = async |node: AdminClient| node.compare_disks(after).await;
+            let range = leader.request(UnconfirmedPolicy::Retry, compare).await?;
+            for node in &range.different {
+                comparison.different_disks.push(format!(
+                    "node {node} has different data on disk from node {} at entry {}",
+                    range.leader, range.index
+                ));
+            }
+            for (node, why) in &range.unread {
+                comparison.unread_disks.push(format!("node {node}: {why}"));
+            }
+            if range.is_last || !range.different.is_empty() || !range.unread.is_empty() {
+                return Ok(());
+            }
+            after = Some(range.index);
+        }
     }
 
     /// Compares the hashes at the newest index that any node has applied. Nodes keep only recent hashes, so this
@@ -111,7 +151,13 @@ impl HashComparison {
             .collect();
         let all_have_answered = nodes.iter().all(|node| node.hash.is_some());
         let equal = all_have_answered && count_distinct_hashes(&nodes) == 1;
-        Self { index: index.to_string(), equal, nodes }
+        Self {
+            index: index.to_string(),
+            equal,
+            nodes,
+            different_disks: Vec::new(),
+            unread_disks: Vec::new(),
+        }
     }
 
     /// Adds the failed consistency checks from the statuses, which have the same order as the nodes.
@@ -135,10 +181,11 @@ impl HashComparison {
 
     /// Returns a line for each node whose consistency check has failed.
     pub fn failed_checks(&self) -> Vec<String> {
-        self.nodes.iter().filter_map(NodeHash::failed_check).collect()
+        let earlier = self.nodes.iter().filter_map(NodeHash::failed_check);
+        earlier.chain(self.different_disks.iter().cloned()).collect()
     }
 
-    /// Fails if two nodes differ, or if a node has not returned its hash.
+    /// Fails if two nodes differ, or if a node has not returned its hash or read its data.
     pub fn verdict(&self) -> Result<()> {
         if count_distinct_hashes(&self.nodes) > 1 {
             let text = format!("the nodes have different data at index {}", self.index);
@@ -152,6 +199,13 @@ impl HashComparison {
             let text = format!("the nodes have different data on disk\n  {}", failed.join("\n  "));
             return Err(CliError::new(ErrorKind::Unhealthy, Slug::StateHashMismatch, text)
                 .hint("see `quorate explain state-hash-mismatch`"));
+        }
+
+        if !self.unread_disks.is_empty() {
+            let reasons = self.unread_disks.join("\n  ");
+            let text = format!("the data on disk was not compared in full\n  {reasons}");
+            return Err(CliError::new(ErrorKind::Unhealthy, Slug::HashIncomplete, text)
+                .hint("see `quorate explain hash-incomplete`"));
         }
 
         let mut errors = String::new();

@@ -22,8 +22,8 @@ const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
 pub struct Survey {
     /// Sorted by id.
     pub nodes: Vec<SurveyedNode>,
-    /// A sentence for each endpoint that is not a member, and that is silent or knows no cluster.
-    pub(crate) stray_endpoints: Vec<String>,
+    /// The answers of the endpoints that are not the address of a member.
+    pub(crate) stray_endpoints: Vec<EndpointAnswer>,
 }
 
 #[derive(Debug)]
@@ -54,8 +54,10 @@ impl Cluster {
             unasked = unasked_members(&nodes);
         }
         let mut survey = Survey::new(nodes);
-        survey.stray_endpoints =
-            answers.iter().filter_map(|answer| survey.stray_note(answer)).collect();
+        let is_stray = |answer: &EndpointAnswer| {
+            survey.nodes.iter().all(|node| node.member.client != answer.endpoint)
+        };
+        survey.stray_endpoints = answers.into_iter().filter(is_stray).collect();
         Ok(survey)
     }
 }
@@ -84,20 +86,6 @@ impl Survey {
         kept.extend(unlisted);
         kept.sort_by_key(|node| node.member.node);
         Self { nodes: kept, stray_endpoints: Vec::new() }
-    }
-
-    /// Returns a sentence for `stray_endpoints`, or `None` if the endpoint belongs to a member or knows a cluster.
-    fn stray_note(&self, EndpointAnswer { endpoint, result }: &EndpointAnswer) -> Option<String> {
-        if self.nodes.iter().any(|node| node.member.client == *endpoint) {
-            return None;
-        }
-        match result {
-            Ok(topology) if topology.members.is_empty() => {
-                Some(format!("the endpoint {endpoint} knows no cluster yet"))
-            }
-            Ok(_) => None,
-            Err(error) => Some(format!("the endpoint {endpoint} does not answer: {error}")),
-        }
     }
 
     /// Returns the status of each node that has answered.

@@ -11,9 +11,10 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Nodes without data, and without cluster.form = true, wait for this command. They form a cluster only if
-all nodes of [cluster.peers] answer, and none belongs to a cluster. The permission is not stored,
-and repeating the command changes nothing. One node passes the command to the others.
+Nodes without data, and without cluster.form = true, wait for this command. They form a cluster only
+if all nodes of [cluster.peers] answer, none belongs to a cluster, and no endpoint that you name is
+left out. The permission is not stored, and repeating the command changes nothing. One node passes
+the command to the others.
 
 Examples:
   quorate cluster form

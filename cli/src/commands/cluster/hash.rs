@@ -1,4 +1,4 @@
-//! `quorate cluster hash`: compares the data of all nodes at one log index, while the cluster runs.
+//! `quorate cluster hash`: compares the data of all nodes, while the cluster runs.
 
 use quorate_operator::hashes::HashComparison;
 
@@ -7,8 +7,9 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Waits for nodes that are behind, up to --timeout. Exit code 5 if two nodes differ, or if a node does
-not answer.
+Compares the hash of all applied commands, and then has each node read all its stored data. That takes
+as long as the disks need, and --timeout is for each step. Exit code 5 if two nodes differ, or if a
+node does not answer, or finds damage.
 
 Examples:
   quorate cluster hash
@@ -20,7 +21,7 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result {
     cluster.check_operator()?;
     let comparison = cluster.compare_hashes().await?;
     print_result(&comparison, format_comparison, options)?;
-    // Fails if two nodes differ, or if a node has not returned its hash.
+    // Fails if two nodes differ, or if a node was not compared.
     comparison.verdict()?;
     Ok(Exit::OK)
 }

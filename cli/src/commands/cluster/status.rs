@@ -15,8 +15,8 @@ use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
 Asks all endpoints and all nodes. Exit code 5 if there is a problem, such as no leader, a node
-that does not answer or still copies the data, or nodes of different clusters. A role with `?` means
-that the node has lost contact.
+that does not answer or still copies the data, a node of another cluster or of none, or a failing
+hook for the end of a session. A role with `?` means that the node has lost contact.
 
 The last lines say which times the backup can restore, and when that was verified. They do not
 change the exit code. Nor do stuck messages, for which `quorate service list` fails.

@@ -21,12 +21,12 @@ use tokio::sync::watch;
 
 use super::audit::AuditLine;
 use super::error::HttpError;
-use super::{backup, split, tunnel};
+use super::{backup, disks, split, tunnel};
 use crate::access::Certificate;
 use crate::identity::CurveAccess;
 
-/// This path changes nothing. It has the method POST only because it needs a body.
-const CONVERT_PATH: &str = "/v1/payloads/convert";
+/// These paths have the method POST, but change no data and no setting.
+const HARMLESS_PATHS: [&str; 2] = ["/v1/payloads/convert", disks::PATH];
 /// A node answers for these paths even before it has the replicated list of clients.
 const STATUS_PATHS: [&str; 5] =
     ["/livez", "/metrics", "/readyz", "/v1/status", super::readiness::PATH];
@@ -209,7 +209,8 @@ fn forbidden(message: String) -> HttpError {
 }
 
 fn is_change(request: &Request) -> bool {
-    !matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() != CONVERT_PATH
+    !matches!(*request.method(), Method::GET | Method::HEAD)
+        && !HARMLESS_PATHS.contains(&request.uri().path())
 }
 
 /// The data and the log are sensitive: they have the payloads of all clients, and the keys with which new nodes may

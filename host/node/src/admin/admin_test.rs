@@ -390,6 +390,7 @@ async fn check_rights(server: &HttpServer, authority: &Authority) {
         ("alice.admin", "POST", "/v1/modules", ok),
         ("bob.viewer", "GET", "/v1/status", ok),
         ("bob.viewer", "POST", "/v1/payloads/convert", ok),
+        ("bob.viewer", "POST", "/v1/hash/disks", ok),
         ("bob.viewer", "POST", "/v1/modules", forbidden),
         ("bob.viewer", "DELETE", "/v1/snapshots/x", forbidden),
         // This path downloads chunk 1 of the snapshot `x`.

@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::Path;
-use quorate_admin_api::{Done, Drain, ErrorCode, Formed, LAG_MAX, MemberStatus, OpenSeat, rfc3339};
+use quorate_admin_api::{
+    Done, Drain, ErrorCode, Formed, Founders, LAG_MAX, MemberStatus, OpenSeat, rfc3339,
+};
 use quorate_core::query;
 use quorate_core::records::MembershipPlan;
 use quorate_core::seat::{SEAT_MAX, reserve, seat_of};
@@ -46,26 +48,37 @@ pub(super) async fn open_seat(admin: Admin, Path(seat): Path<u64>) -> Reply<Open
     Ok(Json(admin.group()?.members().open_seat(seat).await?))
 }
 
+pub(super) async fn founders(admin: Admin) -> Reply<Founders> {
+    let founders = admin.group()?.formation().founders().await.map_err(not_formed)?;
+    let incarnations = founders
+        .into_iter()
+        .map(|(id, member)| (id.to_string(), hex::encode(member.incarnation)))
+        .collect();
+    Ok(Json(Founders { incarnations }))
+}
+
 pub(super) async fn form(admin: Admin) -> Reply<Formed> {
     // `command` makes one attempt to form the cluster. It returns false if this node belongs to a cluster already.
-    let formed = admin.group()?.formation().command().await.map_err(|obstacle| {
-        let message = format!("no cluster was formed: {obstacle}");
-        match obstacle {
-            Obstacle::Unanswered { .. }
-            | Obstacle::NotFirst
-            | Obstacle::NotSaved(_)
-            | Obstacle::Raft(_) => HttpError::unavailable(ErrorCode::NotFormed, message)
-                .hint("start all nodes of [cluster.peers], and try again"),
-            Obstacle::Cluster(_) | Obstacle::Configuration(_) => {
-                HttpError::conflict(ErrorCode::NotFormed, message)
-            }
-            Obstacle::Unconfirmed { .. } => {
-                HttpError::unavailable(ErrorCode::OutcomeUnknown, obstacle.to_string())
-                    .hint("run the command again")
-            }
-        }
-    })?;
+    let formed = admin.group()?.formation().command().await.map_err(not_formed)?;
     Ok(Json(Formed { formed }))
+}
+
+fn not_formed(obstacle: Obstacle) -> HttpError {
+    let message = format!("no cluster was formed: {obstacle}");
+    match obstacle {
+        Obstacle::Unanswered { .. }
+        | Obstacle::NotFirst
+        | Obstacle::NotSaved(_)
+        | Obstacle::Raft(_) => HttpError::unavailable(ErrorCode::NotFormed, message)
+            .hint("start all nodes of [cluster.peers], and try again"),
+        Obstacle::Cluster(_) | Obstacle::Configuration(_) => {
+            HttpError::conflict(ErrorCode::NotFormed, message)
+        }
+        Obstacle::Unconfirmed { .. } => {
+            HttpError::unavailable(ErrorCode::OutcomeUnknown, obstacle.to_string())
+                .hint("run the command again")
+        }
+    }
 }
 
 pub(super) async fn remove(admin: Admin, Path(node): Path<NodeId>) -> Reply<Done> {

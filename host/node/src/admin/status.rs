@@ -9,6 +9,7 @@ use quorate_admin_api::{
     BusyStatus, ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role,
     Status,
 };
+use quorate_core::keys::TimerEvent;
 use quorate_core::pauses::Pauses;
 use quorate_core::query;
 use quorate_network::identity::expiry_warning;
@@ -48,6 +49,7 @@ impl AdminState {
             name: self.name.clone(),
             cluster_name: self.cluster_name.clone(),
             cluster_id: None,
+            incarnation: None,
             role: Role::Stopped,
             leader: None,
             health: Some(Health::starting()),
@@ -61,6 +63,7 @@ impl AdminState {
             module: None,
             sessions: 0,
             failed_hooks: None,
+            failing_hook: None,
             members: Vec::new(),
             hash: hex::encode([0; 32]),
             uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
@@ -115,6 +118,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     if cluster != NO_CLUSTER {
         status.cluster_id = Some(hex::encode(cluster));
     }
+    status.incarnation = Some(hex::encode(group.local_node().name().incarnation));
     let raft = group.consensus().status();
     status.role = match raft.role {
         RaftRole::Leader => Role::Leader,
@@ -164,6 +168,9 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
         status.failed_hooks = Some(meta.hook_failures);
         status.hash = hex::encode(meta.hash);
     }
+    if let Ok(Some(event)) = query::failed_session_event(&*view) {
+        status.failing_hook = failing_hook(event);
+    }
     if let Ok(Some(active)) = query::active_module(&*view) {
         status.module = Some(ModuleStatus {
             name: active.manifest.name,
@@ -172,6 +179,15 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
             state_version: active.manifest.state_version,
         });
     }
+}
+
+fn failing_hook(event: TimerEvent<'_>) -> Option<String> {
+    let (hook, session) = match event {
+        TimerEvent::SessionEnd(session) => ("session-end", session),
+        TimerEvent::Acknowledgement(session) => ("acknowledgement", session),
+        TimerEvent::Module(_) => return None,
+    };
+    Some(format!("the hook {hook} fails for session {session}: see `quorate module logs`"))
 }
 
 /// Returns the result of the last comparison of this node's data with that of the others, if there was one.

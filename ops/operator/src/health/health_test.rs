@@ -6,12 +6,14 @@
 //! that has caught up. A single spare stays without a vote if the number of voters is already odd.
 
 use quorate_admin_api::{Health, LAG_MAX, MemberInfo, MemberState, Role, Status};
+use quorate_client::Topology;
 use quorate_protocol::NodeId;
 use quorate_protocol::v2::Member;
 use serde_json::{Value, json};
 
 use super::members::member_problem;
 use super::*;
+use crate::discovery::{EndpointAnswer, EndpointError};
 use crate::survey::SurveyedNode;
 
 const NO_PROBLEMS: [&str; 0] = [];
@@ -88,6 +90,22 @@ fn node_in_a_closed_seat_is_named() {
     let leader = Status { closed_seats: vec![4], ..status(1) };
     let report = judge([leader, status(2), status(3)], &[], Ok(Vec::new()));
     assert_eq!(report.notes, ["seat 4: a node waits for `quorate cluster seat open 4`"]);
+}
+
+#[test]
+fn named_node_without_a_cluster_is_a_problem() {
+    let MemberInfo { client, admin, .. } = member_info(1);
+    let member = Member { node: NodeId(1), client, admin };
+    let alone = Status { members: vec![member_info(1)], ..status(1) };
+    let mut survey = Survey::new(vec![SurveyedNode { member, status: Ok(alone) }]);
+    let answer = |endpoint: &str, result| EndpointAnswer { endpoint: endpoint.to_owned(), result };
+    survey.stray_endpoints = vec![
+        answer("two", Ok(Topology { leader: None, members: Vec::new() })),
+        answer("three", Err(EndpointError::Other("refused".to_owned()))),
+    ];
+    let report = ClusterReport::new(survey, Ok(Vec::new()));
+    assert_eq!(report.problems, ["the node at two belongs to no cluster"]);
+    assert_eq!(report.notes, ["the endpoint three does not answer: refused"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::backup::BackupVerdict;
 use super::members::{member_note, unsurveyed_member_problem};
 use super::nodes::{NodeReport, node_notes};
+use crate::discovery::EndpointAnswer;
 use crate::survey::Survey;
 use crate::{CliError, ErrorKind, Result, Slug};
 
@@ -63,6 +64,8 @@ impl ClusterReport {
         }
         problems.extend(access_problems(&survey));
         problems.extend(survey.statuses().filter_map(busy_problem));
+        // The warning comes from the replicated data, so one node's is enough.
+        problems.extend(survey.statuses().find_map(|status| status.failing_hook.clone()));
 
         let members = members.unwrap_or_default();
         let backup = BackupVerdict::new(survey.statuses());
@@ -79,8 +82,18 @@ impl ClusterReport {
                 }
             }
         }
-        // These are sentences about endpoints that the user has given, but that belong to no member.
-        notes.extend(survey.stray_endpoints);
+        for EndpointAnswer { endpoint, result } in &survey.stray_endpoints {
+            match result {
+                Ok(topology) if topology.members.is_empty() => {
+                    problems.push(format!("the node at {endpoint} belongs to no cluster"));
+                }
+                Ok(_) => {}
+                // The node may have been removed.
+                Err(error) => {
+                    notes.push(format!("the endpoint {endpoint} does not answer: {error}"))
+                }
+            }
+        }
 
         let nodes: Vec<NodeReport> =
             survey.nodes.into_iter().map(|node| NodeReport::new(node, &members)).collect();
