@@ -48,10 +48,43 @@ pub(crate) fn canonical(json: &[u8]) -> Cow<'_, [u8]> {
     if is_valid { Cow::Owned(out) } else { Cow::Borrowed(json) }
 }
 
-/// Returns the names of the fields at any depth.
-pub(crate) fn field_names(json: &[u8]) -> BTreeSet<Cow<'_, [u8]>> {
-    let pairs = tokens(json).zip(tokens(json).skip(1));
-    pairs.filter(|(_, next)| *next == b":").map(|(name, _)| canonical_string(name)).collect()
+/// Returns true if `whole` has every value of `part` at the same path. Its objects may have further fields.
+pub(crate) fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
+    value_hashes(part).is_subset(&value_hashes(whole))
+}
+
+/// Returns a hash of each value with its path. Paths are hashes too, so that a long name is not copied for each value.
+fn value_hashes(json: &[u8]) -> BTreeSet<[u8; 32]> {
+    let hash = |path: &[u8; 32], bytes: &[u8]| *blake3::keyed_hash(path, bytes).as_bytes();
+    let json = canonical(json);
+    let mut tokens = tokens(&json).peekable();
+    let mut hashes = BTreeSet::new();
+    // The path of each open object or array, and the number of its values so far.
+    let mut open: Vec<([u8; 32], u64)> = Vec::new();
+    let mut name = None;
+    while let Some(token) = tokens.next() {
+        match token {
+            b"," => {}
+            b"}" => _ = open.pop(),
+            // The length of an array counts as one of its values.
+            b"]" => {
+                hashes.extend(open.pop().map(|(path, count)| hash(&path, &count.to_le_bytes())))
+            }
+            _ if tokens.next_if(|next| *next == b":").is_some() => name = Some(token),
+            _ => {
+                let path = open.last_mut().map_or([0; 32], |(parent, count)| {
+                    *count += 1;
+                    let position = count.to_le_bytes();
+                    hash(parent, name.take().unwrap_or(&position))
+                });
+                hashes.insert(hash(&path, token));
+                if matches!(token, b"{" | b"[") {
+                    open.push((path, 0));
+                }
+            }
+        }
+    }
+    hashes
 }
 
 /// Splits JSON into strings with their quotes, punctuation marks, and words such as `true` or `1.5`.
@@ -218,6 +251,25 @@ mod tests {
             ),
         ] {
             assert_eq!(canonical_text(json), expected);
+        }
+    }
+
+    #[test]
+    fn part_may_lack_only_fields() {
+        let whole = br#"{"card":"***","fee":0,"lines":[{"n":1,"note":null},2]}"#;
+        for part in ["{}", r#"{ "fee": 0.0 }"#, r#"{"lines":[{"n":1},2],"card":"***"}"#] {
+            assert!(is_part_of(part.as_bytes(), whole), "{part}");
+        }
+        for other in [
+            r#"{"card":"4242"}"#,
+            r#"{"pin":1}"#,
+            r#"{"n":1}"#,
+            r#"{"lines":[]}"#,
+            r#"{"lines":[{"n":1}]}"#,
+            r#"{"lines":[2,{"n":1}]}"#,
+            "[]",
+        ] {
+            assert!(!is_part_of(other.as_bytes(), whole), "{other}");
         }
     }
 

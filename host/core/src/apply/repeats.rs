@@ -12,7 +12,7 @@ use quorate_protocol::v2::KeyLifetime;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
 use crate::idempotency::{KEPT_BYTES_MAX, KeyLedger, PAYLOADS_UP_TO_BYTES};
-use crate::json_spelling::{canonical, field_names};
+use crate::json_spelling::{canonical, is_part_of};
 use crate::levels;
 use crate::records::{KeyedResponse, half_hash};
 
@@ -72,7 +72,7 @@ impl EntryExecutor<'_> {
         }
         self.check_module_takes(command, payload)?;
         let Some(meaning) = self.command_as_json(payload)? else { return Ok(Likeness::Unknown) };
-        if self.has_hash(command, &meaning, hash) && !self.hides_field(&meaning, payload) {
+        if self.has_hash(command, &meaning, hash) && !self.hides_value(&meaning, payload) {
             return Ok(Likeness::Same);
         }
         let Some(first_payload) = &first.payload else { return Ok(Likeness::Unknown) };
@@ -90,7 +90,7 @@ impl EntryExecutor<'_> {
             return Ok(Likeness::Unknown);
         }
         let may_differ =
-            self.hides_field(&meaning, first_payload) || self.hides_field(&meaning, payload);
+            self.hides_value(&meaning, first_payload) || self.hides_value(&meaning, payload);
         Ok(if may_differ { Likeness::Unknown } else { Likeness::Same })
     }
 
@@ -117,10 +117,10 @@ impl EntryExecutor<'_> {
         hasher.finalize().into()
     }
 
-    /// Returns true if `payload` has a field that `meaning` lacks. A type may read a field without writing it, such as a
-    /// password, and two commands may differ in that field. An alias looks the same.
-    fn hides_field(&self, meaning: &[u8], payload: &[u8]) -> bool {
-        self.has_json_payloads() && !field_names(payload).is_subset(&field_names(meaning))
+    /// Returns true unless the module has only added fields to `payload`. A type may leave out or mask a value when it
+    /// writes a command, such as a password, and two commands may differ in that value. An alias looks the same.
+    fn hides_value(&self, meaning: &[u8], payload: &[u8]) -> bool {
+        !(self.has_json_payloads() && is_part_of(payload, meaning))
     }
 
     fn has_json_payloads(&self) -> bool {
