@@ -2,7 +2,7 @@
 //!
 //! A call gets its fuel in *slices*. The module's code [counts](crate::rewrite) the current slice down, and asks the
 //! host for the next one. That is the host's chance to end a query at its deadline, so the code never reads a clock.
-//! It also bounds the fuel of a call that traps, whose counter may be out of date.
+//! The slices also bound the fuel of a call that traps, whose counter may be out of date.
 
 use quorate_core::module::Trap;
 use wasmtime::Result;

@@ -3,7 +3,7 @@
 //! There is no leader yet, and the nodes name no members, so the caller supplies the admin addresses. It is enough to
 //! reach one node, which passes the command on. Repeating the command changes nothing.
 //!
-//! That node knows only the *founders* in its own configuration, which may lack some of the nodes that the operator has
+//! The forming node knows only the *founders* in its own configuration, which may lack some of the nodes that the operator has
 //! named. So the founders are compared with these first.
 
 use std::collections::BTreeSet;

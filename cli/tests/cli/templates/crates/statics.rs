@@ -35,7 +35,7 @@ impl From<u64> for Cached {
     }
 }
 
-/// One run of a handler.
+/// A single run of a handler.
 #[derive(Row, JsonSchema)]
 pub struct Run {
     handler: String,
