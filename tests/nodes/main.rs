@@ -44,4 +44,5 @@ mod simulator;
 mod splits;
 mod stalls;
 mod users;
+mod verification;
 mod version_1;

@@ -197,6 +197,15 @@ pub enum Operation {
     },
     /// Replaces the list of [silent sessions](crate::silent_sessions).
     SetSilentSessions(Vec<SilentSession>),
+    /// Like `ActivateDescribed`, or like `Activate` without a description. But the converted data then waits in
+    /// [`Verifying`](crate::records::MigrationPhase::Verifying), while the leader runs these invariants.
+    ActivateVerified {
+        expected: ModuleHash,
+        hash: ModuleHash,
+        argument: Vec<u8>,
+        description: Option<Vec<DescriptionPart>>,
+        invariants: Vec<String>,
+    },
 }
 
 /// A part of the description of the indexes, which a new module gets for its preparation.
@@ -325,6 +334,7 @@ impl Operation {
             self,
             Self::Activate { .. }
                 | Self::ActivateDescribed { .. }
+                | Self::ActivateVerified { .. }
                 | Self::MigrationStep { .. }
                 | Self::Reinstall { .. }
                 | Self::Split(SplitOperation { action: SplitAction::Expect(_), .. })
@@ -369,6 +379,7 @@ impl Operation {
             Self::ActivateDescribed { .. } => crate::levels::VALID_INDEXES,
             Self::MarkDeployment { .. } => crate::levels::DEPLOYMENT_MARKS,
             Self::SetSilentSessions(_) => crate::levels::SILENT_SESSIONS,
+            Self::ActivateVerified { .. } => crate::levels::VERIFICATION,
         }
     }
 
@@ -403,6 +414,7 @@ impl Operation {
             self,
             Self::Activate { .. }
                 | Self::ActivateDescribed { .. }
+                | Self::ActivateVerified { .. }
                 | Self::MigrationStep { .. }
                 | Self::Reinstall { .. }
                 | Self::SetLimits(_)
@@ -438,6 +450,9 @@ impl Operation {
                 }
                 Self::ActivateDescribed { argument, description, .. } => {
                     argument.len() + description.to_bytes().len()
+                }
+                Self::ActivateVerified { argument, description, invariants, .. } => {
+                    argument.len() + description.to_bytes().len() + invariants.to_bytes().len()
                 }
                 Self::ConsistencyCheck { start, end } => start.len() + end.len(),
                 Self::SetMembershipPlan(plan) => plan.members.len() * PLANNED_MEMBER_BYTES,
@@ -560,6 +575,7 @@ operation_records! {
     33 ActivateDescribed { expected, hash, argument, description }
     35 MarkDeployment { hash }
     36 SetSilentSessions(sessions)
+    37 ActivateVerified { expected, hash, argument, description, invariants }
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes
@@ -573,6 +589,20 @@ struct_records! {
 }
 
 list_records! { DescriptionPart }
+
+/// A flag, and the parts if there is a description.
+impl Record for Option<Vec<DescriptionPart>> {
+    fn encode(&self, out: &mut RecordWriter) {
+        self.is_some().encode(out);
+        if let Some(parts) = self {
+            parts.encode(out);
+        }
+    }
+
+    fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+        if bool::decode(input)? { Ok(Some(Record::decode(input)?)) } else { Ok(None) }
+    }
+}
 
 enum_records! {
     RequestNumbering, "request numbering" { Any = 1, Consecutive = 2 }

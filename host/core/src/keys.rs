@@ -18,10 +18,11 @@
 //! 09                                 id of the last cancelled split
 //! 0a                                 current migration
 //! 0a 01                              collections that were empty before the current migration has written them
+//! 0a 02                              names of the invariants that the current migration must keep
 //! 0b                                 argument of the current migration
 //! 0c                                 end of the range of the last consistency check
 //! 0d                                 membership plan
-//! 0e                                 effects of the current migration, while the data is prepared
+//! 0e                                 effects of the current migration, while the data is prepared and verified
 //! 0f                                 list of clients
 //! 10 session[16]                     session profile: options from the creation of a session
 //! 11 session[16]                     session progress: generation, request ids, counters
@@ -99,6 +100,8 @@ pub const CANCELLED_SPLIT: &[u8] = &[0x09];
 pub const MIGRATION: &[u8] = &[0x0a];
 /// Absent if there are no such collections.
 pub const FILLED_COLLECTIONS: &[u8] = &[0x0a, 0x01];
+/// Absent if the migration needs no verification.
+pub const MIGRATION_INVARIANTS: &[u8] = &[0x0a, 0x02];
 /// Absent if the argument is empty.
 pub const MIGRATION_ARGUMENT: &[u8] = &[0x0b];
 /// Absent if the last consistency check reached the end of all keys.

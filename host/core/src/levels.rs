@@ -41,6 +41,7 @@
 //! | 12 | each call starts from the module's initial memory; see [`ISOLATION`] |
 //! | | a repeat is recognised in any spelling; see [`REPEATS_BY_MEANING`] |
 //! | | the silence of a session counts across changes of the leader; see [`SILENT_SESSIONS`] |
+//! | | a conversion waits until the leader has run the invariants; see [`VERIFICATION`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -171,6 +172,9 @@ pub const REPEATS_BY_MEANING: u32 = 12;
 
 /// Level that adds the operation `SetSilentSessions`.
 pub const SILENT_SESSIONS: u32 = 12;
+
+/// Level that adds the operation `ActivateVerified`, and the phase `Verifying` of a migration.
+pub const VERIFICATION: u32 = 12;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 12;

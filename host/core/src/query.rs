@@ -15,8 +15,8 @@ use crate::module::{Manifest, ModuleHash, Modules};
 use crate::module_input::{CallHeader, tag};
 use crate::pre_migration_view::PreMigrationView;
 use crate::records::{
-    self, ActiveModule, FeatureLevels, MembershipPlan, Migration, MigrationPhase, OutboxEntry,
-    SessionProfile, SessionProgress, StateMeta, read,
+    self, ActiveModule, FeatureLevels, MembershipPlan, Migration, OutboxEntry, SessionProfile,
+    SessionProgress, StateMeta, read,
 };
 use crate::split::{self, Split, views};
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
@@ -84,12 +84,17 @@ pub fn migration(state: &dyn StateView) -> Result<Option<Migration>, Fault> {
     read(state, keys::MIGRATION)
 }
 
-/// Returns the argument of a migration that is still converting the data.
+/// Returns the argument of a migration that is still converting or verifying the data.
 pub fn migration_argument(state: &dyn StateView) -> Result<Option<Vec<u8>>, Fault> {
-    if migration(state)?.is_none_or(|migration| migration.phase != MigrationPhase::Forward) {
+    if migration(state)?.is_none_or(|migration| !migration.is_undecided()) {
         return Ok(None);
     }
     Ok(Some(state.get(keys::MIGRATION_ARGUMENT)?.unwrap_or_default().to_vec()))
+}
+
+/// Returns the names of the invariants that must hold before the current migration activates its module.
+pub fn migration_invariants(state: &dyn StateView) -> Result<Vec<String>, Fault> {
+    Ok(read(state, keys::MIGRATION_INVARIANTS)?.unwrap_or_default())
 }
 
 /// Returns the key at which the next consistency check begins: the end of the range that the nodes compared last. An

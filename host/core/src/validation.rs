@@ -11,7 +11,7 @@ use crate::codec::Record;
 use crate::context::MODULE_DATA;
 use crate::idempotency::{KeyLedger, KeyShelf, LIFETIMES};
 use crate::module_input::tag;
-use crate::records::{CachedResponse, DeferredEvent, Migration, MigrationPhase, ModuleRecord};
+use crate::records::{CachedResponse, DeferredEvent, Migration, ModuleRecord};
 use crate::split::{Role, Split};
 use crate::state::{Fault, Order, StateView, Value, Visit};
 use crate::{keys, levels};
@@ -209,7 +209,8 @@ impl Records {
             self.require_none(keys::MIGRATION_ARGUMENT, RULE)?;
             self.require_none(keys::FILLED_COLLECTIONS, RULE)?;
         }
-        if migration.is_none_or(|migration| migration.phase != MigrationPhase::Forward) {
+        if migration.is_none_or(|migration| !migration.is_undecided()) {
+            self.require_none(keys::MIGRATION_INVARIANTS, RULE)?;
             self.require_none(keys::MIGRATION_EFFECTS, RULE)?;
         }
         let mut pointers = BTreeMap::new();

@@ -30,3 +30,4 @@ mod stored_modules;
 mod support;
 mod timers;
 mod validation;
+mod verification;

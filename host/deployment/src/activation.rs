@@ -22,6 +22,7 @@ use crate::error::{ActivationFailure, Error};
 use crate::log::ModuleLog;
 use crate::manager::ModuleManager;
 use crate::verdict::Terms;
+use crate::verification::VerificationPlan;
 
 /// Interval at which `wait_until_not_migrating` looks at the state again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -92,11 +93,17 @@ pub(crate) struct Permit {
     pub(crate) hold: Option<ProposalHold>,
     pub(crate) rebuild: Rebuild,
     pub(crate) warnings: Vec<String>,
+    /// The invariants that must run again on the converted data (`verification.rs`).
+    pub(crate) verification: VerificationPlan,
 }
 
 impl Permit {
-    pub(crate) const UNCHECKED: Self =
-        Self { hold: None, rebuild: Rebuild::Unproven, warnings: Vec::new() };
+    pub(crate) const UNCHECKED: Self = Self {
+        hold: None,
+        rebuild: Rebuild::Unproven,
+        warnings: Vec::new(),
+        verification: VerificationPlan::NONE,
+    };
 }
 
 impl ModuleManager {
@@ -154,8 +161,9 @@ impl ModuleManager {
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
-        let Permit { hold, rebuild, warnings } = permit.await?;
-        let proposed = self.propose_activation(operation, hold, rebuild).await?;
+        let Permit { hold, rebuild, warnings, verification } = permit.await?;
+        let invariants = verification.names(&request.terms);
+        let proposed = self.propose_activation(operation, hold, rebuild, invariants).await?;
         // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
         // can abort it.
         drop(activation_guard);
@@ -163,12 +171,14 @@ impl ModuleManager {
         Ok(ActivatedModule { warnings, ..activated })
     }
 
-    /// Proposes `operation` with the description of the indexes, and remembers the data for a rollback.
+    /// Proposes `operation` with the description of the indexes and the invariants to verify. Remembers the data for a
+    /// rollback.
     async fn propose_activation(
         &self,
         operation: Operation,
         hold: Option<ProposalHold>,
         rebuild: Rebuild,
+        invariants: Vec<String>,
     ) -> Result<Proposed, Error> {
         let deps = Arc::clone(&self.deps);
         let describe = move || {
@@ -178,6 +188,7 @@ impl ModuleManager {
             rebuild.describe(operation, &view, &*modules)
         };
         let operation = self.deps.driver.blocking(describe).await?;
+        let operation = self.with_verification(operation, invariants).await?;
         let history = self.history();
         self.deps.driver.blocking(move || history.remember_active_module()).await?;
         self.propose_during(hold, operation).await
@@ -238,9 +249,7 @@ impl ModuleManager {
         if active.hash != hash {
             return Err(Error::Migrating);
         }
-        // Activating the active module aborts the migration.
-        let abort = Operation::Activate { expected: Some(hash), hash, argument: Vec::new() };
-        let proposed = self.propose(abort).await?;
+        let proposed = self.propose_abort(hash).await?;
         self.wait_until_not_migrating().await?;
         let Some(now_active) = self.active_module()? else { return Err(Error::Busy) };
         if now_active.hash != hash {
@@ -252,6 +261,12 @@ impl ModuleManager {
             _ => ActivationOutcome::AlreadyActive,
         };
         Ok(ActivatedModule::new(&now_active, outcome))
+    }
+
+    /// Aborts the running migration, by activating the active module again.
+    pub(crate) async fn propose_abort(&self, active: ModuleHash) -> Result<Proposed, Error> {
+        let argument = Vec::new();
+        self.propose(Operation::Activate { expected: Some(active), hash: active, argument }).await
     }
 
     /// Waits for the end of the migration to `hash`, which began at entry `began_at`, and returns its outcome. This

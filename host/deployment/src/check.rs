@@ -72,7 +72,9 @@ impl ModuleManager {
     /// [`Error::NotActivated`] if the activation would fail after several steps.
     pub async fn check(&self, request: &ActivationRequest) -> Result<CheckReport, Error> {
         let terms = &request.terms;
-        let pause_of = |data: &DataVerdict| (!terms.skips_data_check).then_some(data.pause);
+        let pause_of = |data: &DataVerdict| {
+            (!terms.skips_data_check).then(|| data.verification.add_to(data.pause, terms))
+        };
         let Some(replacement) = self.prepare_replacement(request).await? else {
             let pause = pause_of(&DataVerdict::default());
             return Ok(CheckReport { pause, ..CheckReport::default() });

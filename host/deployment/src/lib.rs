@@ -3,7 +3,7 @@
 //! 1. `upload`: the log carries the code to every node.
 //! 2. `compile`: each node compiles the code, and the leader asks who is ready.
 //! 3. `check`: the leader tries the module on a copy of the state, and gives its `verdict`.
-//! 4. `activation`: one log entry makes it the active module.
+//! 4. `activation`: one log entry makes it the active module. A conversion first needs its `verification`.
 //!
 //! A [`dry_run`] tries a module without deploying it.
 //!
@@ -20,6 +20,8 @@
 //!   request gives consent for it. The check is not replicated, so it needs no level.
 //! - Without a migration, the data that has passed the check is the data at the activation. An unfinished check refuses
 //!   the module.
+//! - A conversion is activated only if each invariant that held in its check also holds on the real converted data, or
+//!   if the request accepts that invariant's failure.
 //! - An upgrade applies to each row once, because the row says its version. No query reads an index that is not
 //!   complete.
 //! - An activation calls an index valid only if its fingerprint is unchanged, or its entries were compared up to the
@@ -42,6 +44,7 @@ mod observer;
 mod splits;
 mod upload;
 mod verdict;
+mod verification;
 
 pub use activation::{ActivatedModule, ActivationRequest};
 pub use check::history::History;

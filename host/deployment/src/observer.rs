@@ -98,6 +98,7 @@ impl ModuleObserver {
             Some(
                 Operation::Activate { hash, .. }
                 | Operation::ActivateDescribed { hash, .. }
+                | Operation::ActivateVerified { hash, .. }
                 | Operation::Reinstall { hash, .. },
             ) => Some(*hash),
             // A failed migration is being undone now, and the state still names its module.

@@ -11,6 +11,7 @@ use quorate_schema::{Change, Impact};
 
 use crate::Error;
 use crate::course::{Course, Direction};
+use crate::verification::VerificationPlan;
 
 /// Callers give up after about twice this time.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -48,6 +49,8 @@ pub(crate) struct DataVerdict {
     pub(crate) objections: Vec<Objection>,
     /// The time that commands would wait during the activation, and its number of steps.
     pub(crate) pause: ExpectedPause,
+    /// The invariants that must run again, which makes the pause longer.
+    pub(crate) verification: VerificationPlan,
 }
 
 impl DataVerdict {
@@ -73,7 +76,8 @@ impl ModuleChanges {
         let mut objections = [&data.objections[..], &self.objections].concat();
         let by_default =
             if self.direction == Direction::Forward { PAUSE_MAX } else { Duration::MAX };
-        objections.extend(of_pause(data.pause, terms.pause_max.unwrap_or(by_default)));
+        let pause = data.verification.add_to(data.pause, terms);
+        objections.extend(of_pause(pause, terms.pause_max.unwrap_or(by_default)));
         objections.sort_by(|one, other| one.kind.cmp(&other.kind));
         objections
     }
@@ -163,8 +167,7 @@ fn of_pause(pause: ExpectedPause, limit: Duration) -> Option<Objection> {
         return None;
     }
     let text = format!("commands would wait {pause}, which is longer than {limit:?}");
-    let remedy =
-        "a row upgrade and a staged index need no pause; see \"Change the data\" in the manual";
+    let remedy = "a row upgrade and a staged index need no pause, except for invariants; see \"Change the data\" in the manual";
     Some(Objection::new(ObjectionKind::Pause, "long-pause", text, remedy))
 }
 

@@ -183,7 +183,7 @@ impl RaftGroup {
             driver.named_task("quorate-gateway", gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
             driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
-            driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
+            driver.task(migration_steps::propose_steps(node.clone(), module_manager.clone())),
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(peer_service.hand_over_after_restart()),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),

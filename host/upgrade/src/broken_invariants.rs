@@ -6,8 +6,11 @@
 //! | holds | fails | refused |
 //! | fails | fails | a warning, because the activation may be a part of the cure |
 //! | lacks it | fails | refused if the data is converted to a later state version, and otherwise a warning |
+//!
+//! A cluster runs the invariants that hold again on the real data (host/deployment/src/verification.rs).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::state::{Fault, StateView};
@@ -21,6 +24,24 @@ use crate::trial::TRIAL_INDEX;
 /// Returns the name under which an operator accepts that an invariant fails.
 pub fn invariant_place(name: &str) -> String {
     format!("invariant {name}")
+}
+
+fn objection(name: &str, text: String, remedy: &str) -> Objection {
+    Objection::new(ObjectionKind::BrokenInvariant, invariant_place(name), text, remedy)
+}
+
+/// An invariant that holds after the trial.
+#[derive(Debug, Clone)]
+pub struct ValidInvariant {
+    pub name: String,
+    pub took: Duration,
+}
+
+impl ValidInvariant {
+    /// Returns true if the names of `accepted` objections allow this invariant to fail.
+    pub fn may_fail(&self, accepted: &[String]) -> bool {
+        objection(&self.name, String::new(), "").is_accepted(accepted)
+    }
 }
 
 /// Adds the results of the new module's invariants to `findings`, if the check needs them.
@@ -39,7 +60,9 @@ pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fau
         check.supervisor.begin(Stage::Invariants, names.len() as u64);
     }
     for name in names {
-        let outcome = match after.failure(&name)? {
+        let mut failure = Ok(None);
+        let took = check.supervisor.time(&mut || failure = after.failure(&name));
+        let outcome = match failure? {
             None => Outcome::Holds,
             Some(message) => judge_failure(check, &name, &message)?,
         };
@@ -49,7 +72,7 @@ pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fau
             break;
         }
         match outcome {
-            Outcome::Holds => findings.valid_invariants.push(name),
+            Outcome::Holds => findings.valid_invariants.push(ValidInvariant { name, took }),
             Outcome::Refused(objection) => findings.comparison.objections.push(objection),
             Outcome::Tolerated(warning) => findings.comparison.warnings.push(warning),
         }
@@ -65,9 +88,7 @@ enum Outcome {
 
 fn judge_failure(check: &Check<'_>, name: &str, message: &str) -> Result<Outcome, Fault> {
     let refused = |when: &str, remedy: &str| {
-        let text = format!("it fails{when}: {message}");
-        let kind = ObjectionKind::BrokenInvariant;
-        Outcome::Refused(Objection::new(kind, invariant_place(name), text, remedy))
+        Outcome::Refused(objection(name, format!("it fails{when}: {message}"), remedy))
     };
     let tolerated =
         |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}: {message}"));

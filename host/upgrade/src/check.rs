@@ -8,7 +8,7 @@ use quorate_core::query;
 use quorate_core::spliced_view::SplicedView;
 use quorate_core::state::{Fault, KeyRange, StateView};
 
-use crate::broken_invariants;
+use crate::broken_invariants::{self, ValidInvariant};
 use crate::comparison::Comparison;
 use crate::compat;
 use crate::deployment::{Deployment, RowSource};
@@ -98,7 +98,7 @@ pub struct Findings {
     pub unreadable: Option<Unreadable>,
     pub comparison: Comparison,
     /// The invariants that were run, and hold.
-    pub valid_invariants: Vec<String>,
+    pub valid_invariants: Vec<ValidInvariant>,
     /// False if the supervisor has cut the check short. `rebuild` may then lack indexes.
     pub is_complete: bool,
     pub rebuild: Rebuild,

@@ -97,7 +97,7 @@ mod version;
 mod views;
 mod way_back;
 
-pub use broken_invariants::invariant_place;
+pub use broken_invariants::{ValidInvariant, invariant_place};
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
 pub use filled_fields::FilledFields;

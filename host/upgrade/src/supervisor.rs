@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use quorate_core::state::Fault;
 
@@ -35,6 +36,12 @@ pub trait Supervisor: Send + Sync {
     /// Runs `work` on each of the threads, and waits for all of them.
     fn run_on_threads(&self, work: &(dyn Fn() + Sync)) {
         work();
+    }
+
+    /// Runs `work`, and returns the time that it took. That is zero for a supervisor without a clock.
+    fn time(&self, work: &mut dyn FnMut()) -> Duration {
+        work();
+        Duration::ZERO
     }
 
     /// Returns the message of the newest panic or exception of a module.

@@ -147,7 +147,9 @@ fn describe(
             Some(TimerEvent::Module(key)) => of_timer(timer_text(key)),
             None => of_timer("timer".to_owned()),
         },
-        Operation::Activate { hash, .. } | Operation::ActivateDescribed { hash, .. } => {
+        Operation::Activate { hash, .. }
+        | Operation::ActivateDescribed { hash, .. }
+        | Operation::ActivateVerified { hash, .. } => {
             of_deployment(format!("activation of module {:.12}", hash.to_string()))
         }
         Operation::Reinstall { hash, .. } => {

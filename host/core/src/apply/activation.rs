@@ -111,7 +111,7 @@ impl EntryExecutor<'_> {
             cursor: Vec::new(),
         };
         let call = self.run_step(&mut migration, input)?;
-        if call.needs_next_step {
+        if call.needs_next_step || !input.invariants.is_empty() {
             return self.begin_migration(migration, input, call);
         }
         if session_replay::requested_by(&call).is_some() {

@@ -7,20 +7,21 @@
 //! 1. `Forward` runs the steps that rewrite the rows, and then those of the *preparation*, in which the new module
 //!    fills its indexes. (With equal state versions, only the preparation runs.) The first change of each key saves the
 //!    old value as its *undo value* (`undo.rs`). The very last of these steps activates the new module.
-//! 2. `Undoing` comes only after a failure or an abort, and writes the undo values back.
-//! 3. `DeliveringEvents` tells the module that is active by then what it has missed, such as the end of a session.
+//! 2. `Verifying` puts that off, if the activation names invariants. These may read all data, which would not fit into
+//!    a log entry, so the leader runs them. It then proposes the next step, or aborts the migration.
+//! 3. `Undoing` comes only after a failure or an abort, and writes the undo values back.
+//! 4. `DeliveringEvents` tells the module that is active by then what it has missed, such as the end of a session.
 //!    Until this phase is over, commands and new sessions are refused, timers do not fire, and such *events* are
 //!    stored, or *deferred*.
-//! 4. `DeletingUndoValues` comes only if any undo values are left. Commands already run again.
+//! 5. `DeletingUndoValues` comes only if any undo values are left. Commands already run again.
 
 use quorate_protocol::SessionId;
 
 use super::module_calls::{CallChanges, CompletedCall};
-use super::{EarlyExit, EntryExecutor, session_replay};
+use super::{EarlyExit, EntryExecutor, session_replay, undo};
 use crate::context::Effect;
 use crate::entry::DescriptionPart;
 use crate::keys::{self, TimerEvent};
-use crate::levels;
 use crate::module::{Export, ModuleHash, ModuleReturn, Trap};
 use crate::module_input::{set_description_flag, tag};
 use crate::overlay::Overlay;
@@ -30,6 +31,7 @@ use crate::records::{
 };
 use crate::result::{OperationResult, Refusal, Response};
 use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty, key_after};
+use crate::{levels, query};
 
 /// Maximum number of steps of a migration. If it needs more, it fails as if it was out of fuel.
 pub const MIGRATION_STEPS_MAX: u32 = 1 << 20;
@@ -49,6 +51,8 @@ pub(super) struct StepInput<'a> {
     pub(super) argument: &'a [u8],
     /// `None` if the active module describes its indexes itself.
     pub(super) description: Option<&'a Vec<DescriptionPart>>,
+    /// Empty if the migration needs no verification.
+    pub(super) invariants: &'a [String],
 }
 
 impl EntryExecutor<'_> {
@@ -64,14 +68,17 @@ impl EntryExecutor<'_> {
         input: StepInput<'_>,
         call: CompletedCall,
     ) -> Result<OperationResult, EarlyExit> {
-        let cursor = self.save_step(&migration, call)?;
+        let result = self.continue_after(migration, call)?;
         if !input.argument.is_empty() {
             self.records.put_bytes(keys::MIGRATION_ARGUMENT.to_vec(), input.argument);
         }
         if let Some(description) = input.description {
             self.records.put(keys::MIGRATION_DESCRIPTION.to_vec(), description);
         }
-        Ok(self.continue_with(Migration { cursor, ..migration }))
+        if !input.invariants.is_empty() {
+            self.records.put(keys::MIGRATION_INVARIANTS.to_vec(), &input.invariants.to_vec());
+        }
+        Ok(result)
     }
 
     /// Handles an activation of the module `hash` during a migration. Activating the old module, which is still active,
@@ -82,7 +89,7 @@ impl EntryExecutor<'_> {
         hash: ModuleHash,
     ) -> Result<OperationResult, EarlyExit> {
         let is_active = self.active.as_ref().is_some_and(|active| active.hash == hash);
-        if migration.phase != MigrationPhase::Forward || !is_active {
+        if !migration.is_undecided() || !is_active {
             return Err(Refusal::Superseded.into());
         }
         Ok(self.abort_migration(migration)?)
@@ -94,6 +101,7 @@ impl EntryExecutor<'_> {
         let migration = migration.ok_or(Refusal::Superseded)?;
         match migration.phase {
             MigrationPhase::Forward => self.step_forward(migration),
+            MigrationPhase::Verifying => Ok(self.complete_verification(migration)?),
             MigrationPhase::Undoing => Ok(self.undo_changes(migration)?),
             MigrationPhase::DeliveringEvents => Ok(self.deliver_events(migration)?),
             MigrationPhase::DeletingUndoValues => Ok(self.delete_undo_values(migration)?),
@@ -111,21 +119,63 @@ impl EntryExecutor<'_> {
         result
     }
 
-    /// Runs the next step, and commits it. After the last step, activates the new module.
+    /// Runs the next step, and commits it. After the last step, activates the new module, unless invariants must run.
     fn try_step(&mut self, migration: &Migration) -> Result<OperationResult, EarlyExit> {
         if migration.number >= MIGRATION_STEPS_MAX {
             return Err(trapped(Trap::OutOfFuel));
         }
         let argument = self.base.get(keys::MIGRATION_ARGUMENT)?.unwrap_or_default();
         let description = self.records.read(keys::MIGRATION_DESCRIPTION)?;
-        let input = StepInput { argument: &argument, description: description.as_ref() };
+        let invariants = &query::migration_invariants(self.base)?;
+        let input =
+            StepInput { argument: &argument, description: description.as_ref(), invariants };
         let mut migration = migration.clone();
         let call = self.run_step(&mut migration, input)?;
-        if !call.needs_next_step {
+        if !call.needs_next_step && invariants.is_empty() {
             return Ok(self.complete_migration(migration, call)?);
+        }
+        self.continue_after(migration, call)
+    }
+
+    /// Commits a step that can still be undone, because a further step or the verification follows.
+    fn continue_after(
+        &mut self,
+        migration: Migration,
+        call: CompletedCall,
+    ) -> Result<OperationResult, EarlyExit> {
+        if !call.needs_next_step {
+            return self.begin_verification(migration, call);
         }
         let cursor = self.save_step(&migration, call)?;
         Ok(self.continue_with(Migration { cursor, ..migration }))
+    }
+
+    /// Commits the writes of the last step, and stores all else that the activation needs.
+    fn begin_verification(
+        &mut self,
+        migration: Migration,
+        call: CompletedCall,
+    ) -> Result<OperationResult, EarlyExit> {
+        let mut migration = migration.enter(MigrationPhase::Verifying);
+        if let Some(replay) = session_replay::requested_by(&call) {
+            migration.cursor = replay.to_bytes();
+        }
+        self.save_undo_values(&call.changes.writes, usize::MAX)?;
+        self.module.writes.merge(call.changes.writes);
+        let mut effects = self.take_deferred_effects()?;
+        effects.extend(call.changes.effects);
+        self.defer_effects(effects);
+        Ok(self.continue_with(migration))
+    }
+
+    /// Activates the new module, because the leader has found that its invariants hold.
+    fn complete_verification(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
+        self.records.delete(keys::MIGRATION_INVARIANTS.to_vec());
+        let effects = self.take_deferred_effects()?;
+        let changes = CallChanges { effects, ..CallChanges::default() };
+        // Keep the cursor, which may ask for a replay of the sessions.
+        let migration = Migration { phase: MigrationPhase::DeliveringEvents, ..migration };
+        self.activate_and_deliver(migration, ActivationKind::Change, changes)
     }
 
     /// Calls the module for the next step, and returns its changes without committing them.
@@ -247,7 +297,7 @@ impl EntryExecutor<'_> {
     fn call_migration_step(
         &mut self,
         migration: &Migration,
-        StepInput { argument, description }: StepInput<'_>,
+        StepInput { argument, description, .. }: StepInput<'_>,
     ) -> Result<CompletedCall, EarlyExit> {
         let Migration { number, cursor, .. } = migration;
         let mut body = Vec::with_capacity(16 + cursor.len() + argument.len());
@@ -295,13 +345,11 @@ impl EntryExecutor<'_> {
         if has_key_limit && changes.writes.len() > STEP_KEYS_MAX {
             return Err(trapped(Trap::WriteLimit));
         }
-        self.save_undo_values(&changes.writes)?;
+        self.save_undo_values(&changes.writes, undo::STEP_BYTES_MAX)?;
         self.module.writes.merge(changes.writes);
         // The step that finished rewriting the rows may have *effects* besides writes, such as setting a timer. These
         // cannot be undone, and the preparation can still fail. So store them until `complete_migration` applies them.
-        if !changes.effects.is_empty() {
-            self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(changes.effects));
-        }
+        self.defer_effects(changes.effects);
         Ok(match call.response {
             Response::Success(cursor) => cursor,
             _ => Vec::new(),
@@ -341,6 +389,12 @@ impl EntryExecutor<'_> {
         Ok(result)
     }
 
+    fn defer_effects(&mut self, effects: Vec<Effect>) {
+        if !effects.is_empty() {
+            self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
+        }
+    }
+
     fn take_deferred_effects(&mut self) -> Result<Vec<Effect>, Fault> {
         let Some(DeferredEffects(effects)) = self.records.read(keys::MIGRATION_EFFECTS)? else {
             return Ok(Vec::new());
@@ -349,9 +403,12 @@ impl EntryExecutor<'_> {
         Ok(effects)
     }
 
-    /// Drops the argument and the deferred effects. The next steps restore the old data.
+    /// Drops the argument, the invariants and the deferred effects. The next steps restore the old data.
     fn abort_migration(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
+        if self.level >= levels::VERIFICATION {
+            self.records.delete(keys::MIGRATION_INVARIANTS.to_vec());
+        }
         self.take_deferred_effects()?;
         Ok(self.continue_with(migration.enter(MigrationPhase::Undoing)))
     }

@@ -36,6 +36,7 @@ impl EntryExecutor<'_> {
             // The module and the limits must not change in any phase.
             Operation::Activate { .. }
             | Operation::ActivateDescribed { .. }
+            | Operation::ActivateVerified { .. }
             | Operation::Reinstall { .. }
             | Operation::SetLimits(_) => true,
             Operation::FireTimer { .. } | Operation::Pause { .. } => split.holds_commands(),

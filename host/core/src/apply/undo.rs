@@ -12,7 +12,7 @@ use crate::state::{Fault, Order, Visit, is_range_empty};
 use crate::{keys, levels};
 
 /// Maximum bytes of undo values that a step can add. The last step has no such limit.
-const STEP_BYTES_MAX: usize = 32 << 20;
+pub(super) const STEP_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of keys in a [`Batch`].
 const BATCH_KEYS_MAX: usize = 4096;
 /// Maximum bytes of keys and values in a [`Batch`]. The last value may exceed the limit.
@@ -39,8 +39,12 @@ impl Batch {
 }
 
 impl EntryExecutor<'_> {
-    /// Saves the old value of each key that a step writes for the first time. Saves none if they are too large.
-    pub(super) fn save_undo_values(&mut self, writes: &Overlay) -> Result<(), EarlyExit> {
+    /// Saves the old value of each key that a step writes for the first time. Saves none if they exceed `bytes_max`.
+    pub(super) fn save_undo_values(
+        &mut self,
+        writes: &Overlay,
+        bytes_max: usize,
+    ) -> Result<(), EarlyExit> {
         let filled_before = FilledCollections::read(self.base)?;
         let filled = self.with_empty_collections(filled_before.clone(), writes)?;
         let mut undo_values = Vec::new();
@@ -53,7 +57,7 @@ impl EntryExecutor<'_> {
             }
             let old = self.base.get(key)?;
             undo_bytes += key.len() + old.as_ref().map_or(0, |value| value.len());
-            if undo_bytes > STEP_BYTES_MAX {
+            if undo_bytes > bytes_max {
                 return Err(trapped(Trap::WriteLimit));
             }
             undo_values.push((undo_key, UndoValue(old)));

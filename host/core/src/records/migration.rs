@@ -15,12 +15,14 @@ use crate::keys;
 use crate::module::Manifest;
 use crate::state::{Fault, KeyRange, StateView, Value};
 
-/// The phases come in this order. Only an aborted migration has `Undoing`, and `DeletingUndoValues` is left out if no
-/// undo value remains.
+/// The phases come in this order. Only a migration that names invariants has `Verifying`, and only an aborted one has
+/// `Undoing`. `DeletingUndoValues` is left out if no undo value remains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationPhase {
     /// The module changes its data, step by step.
     Forward,
+    /// The data is converted, and the leader runs the invariants on it. The next step activates the new module.
+    Verifying,
     /// The migration was aborted, and its changes are being undone.
     Undoing,
     /// The data is final. The active module gets the events that were deferred. A new module may then be told which
@@ -76,12 +78,17 @@ pub struct Migration {
     /// and the preparation fills all indexes again. So if the migration reports that it has changed nothing, this
     /// field is set to the state version of `next`.
     pub from: u32,
-    /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
-    /// [`SessionReplay`] or nothing.
+    /// Data that the last step has left for the next one. In [`MigrationPhase::Verifying`] and
+    /// [`MigrationPhase::DeliveringEvents`], a [`SessionReplay`] or nothing.
     pub cursor: Vec<u8>,
 }
 
 impl Migration {
+    /// Returns true if the migration may still either succeed or be aborted.
+    pub fn is_undecided(&self) -> bool {
+        matches!(self.phase, MigrationPhase::Forward | MigrationPhase::Verifying)
+    }
+
     /// Returns true if commands are refused, and events for the module are deferred.
     pub fn holds_events(&self) -> bool {
         self.phase != MigrationPhase::DeletingUndoValues
@@ -89,7 +96,7 @@ impl Migration {
 
     /// Returns true if queries must still see the data from before the migration, by reading the undo values.
     pub fn hides_changes(&self) -> bool {
-        matches!(self.phase, MigrationPhase::Forward | MigrationPhase::Undoing)
+        self.is_undecided() || self.phase == MigrationPhase::Undoing
     }
 
     /// Moves to `phase`, with an empty cursor.
@@ -119,7 +126,7 @@ struct_records! {
 
 enum_records! {
     MigrationPhase, "phase of a migration" {
-        Forward = 1, Undoing = 2, DeliveringEvents = 3, DeletingUndoValues = 4
+        Forward = 1, Undoing = 2, DeliveringEvents = 3, DeletingUndoValues = 4, Verifying = 5
     }
     MigrationDirection, "direction of a migration" { Up = 1, Down = 2, Prepare = 3 }
 }
@@ -189,7 +196,7 @@ impl FilledCollections {
 }
 
 /// Effects (actions besides writes, such as setting a timer) of the last step of a migration. They wait until the
-/// preparation of the data has succeeded.
+/// preparation and the verification of the data have succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeferredEffects(pub Vec<Effect>);
 

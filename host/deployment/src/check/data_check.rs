@@ -21,6 +21,7 @@ use crate::course::Direction;
 use crate::error::Error;
 use crate::log::ModuleLog;
 use crate::verdict::DataVerdict;
+use crate::verification::VerificationPlan;
 
 /// Each thread needs an instance from the engine's pool.
 const THREADS_MAX: usize = 8;
@@ -88,7 +89,7 @@ impl CompiledCandidate<'_> {
             values: findings.values,
             complete: findings.is_complete,
             unlisted: findings.unknown.iter().cloned().collect(),
-            invariants: findings.valid_invariants.clone(),
+            invariants: findings.valid_invariants.iter().map(|valid| valid.name.clone()).collect(),
             warnings: findings.comparison.warnings.clone(),
             ..DataCheckReport::default()
         };
@@ -99,6 +100,7 @@ impl CompiledCandidate<'_> {
                 Some(if is_rollback { ROLLBACK_HINT } else { unreadable.hint }.to_owned());
         }
         verdict.report = Some(report);
+        verdict.verification = VerificationPlan::new(self.candidate, findings);
         verdict.objections.clone_from(&findings.comparison.objections);
         Ok(verdict)
     }
@@ -174,6 +176,12 @@ impl Supervisor for NodeSupervisor {
 
     fn run_on_threads(&self, work: &(dyn Fn() + Sync)) {
         self.driver.in_parallel("quorate-check", THREAD_STACK_BYTES, self.threads(), work);
+    }
+
+    fn time(&self, work: &mut dyn FnMut()) -> Duration {
+        let started_at = self.driver.now();
+        work();
+        self.driver.now().saturating_duration_since(started_at)
     }
 
     fn last_panic(&self) -> Option<String> {

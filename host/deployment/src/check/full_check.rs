@@ -154,7 +154,13 @@ impl<'a> FullCheck<'a> {
                 task.publish(pass.verdict.clone());
                 let warnings =
                     pass.verdict.report.map(|report| report.warnings).unwrap_or_default();
-                return Ok(Permit { hold: Some(hold), rebuild: pass.rebuild, warnings });
+                let verification = pass.verdict.verification;
+                return Ok(Permit {
+                    hold: Some(hold),
+                    rebuild: pass.rebuild,
+                    warnings,
+                    verification,
+                });
             }
             rebuild = pass.rebuild;
         }
@@ -338,7 +344,12 @@ impl<'a> FullCheck<'a> {
         if !is_small {
             let objections = compiled.with_check(data, |check| check.compare_types())?;
             let report = Some(DataCheckReport::default());
-            self.task.publish_early(DataVerdict { report, objections, pause });
+            self.task.publish_early(DataVerdict {
+                report,
+                objections,
+                pause,
+                ..DataVerdict::default()
+            });
         }
         let Some(findings) = compiled.check_data(data)? else {
             let verdict = compiled.data_verdict(None, &*checked, pause)?;
@@ -359,18 +370,12 @@ impl<'a> FullCheck<'a> {
             };
         }
 
-        let mut verdict = compiled.data_verdict(Some(&findings), &*checked, pause)?;
+        let verdict = compiled.data_verdict(Some(&findings), &*checked, pause)?;
         let recheck = if !findings.comparison.migrates {
             Recheck::ChangedKeys
         } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
             Recheck::Everything
         } else {
-            let warning = "for a row from after the start of the check, the migration is tried again only if the row fills a new field";
-            if let Some(report) =
-                verdict.report.as_mut().filter(|_| !is_way_back(compiled.candidate))
-            {
-                report.warnings.push(warning.to_owned());
-            }
             let copy = ScratchState::new(checked.clone());
             let data = CheckedData { copy: &copy, written: &written, scope, rebuild: &rebuild };
             Recheck::Unmigrated { tried: compiled.with_check(data, |check| check.filled_fields())? }

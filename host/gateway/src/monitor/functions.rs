@@ -256,6 +256,7 @@ impl ModuleFunctions {
             Operation::Acknowledge { .. } => unlisted(Hook, ACKNOWLEDGEMENT),
             Operation::Activate { .. }
             | Operation::ActivateDescribed { .. }
+            | Operation::ActivateVerified { .. }
             | Operation::Reinstall { .. }
             | Operation::MigrationStep { .. } => unlisted(Background, "deployment"),
             Operation::Split(_) => unlisted(Background, "split"),

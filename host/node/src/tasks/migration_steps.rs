@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::entry::Operation;
-use quorate_gateway::GatewayHandle;
+use quorate_deployment::ModuleManager;
 
 use crate::context::NodeContext;
 
@@ -12,13 +11,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Proposes the steps of a migration while this node leads, one after the other. An earlier leader
 /// may have begun the migration.
-pub(crate) async fn propose_steps(node: NodeContext, gateway: GatewayHandle) {
+pub(crate) async fn propose_steps(node: NodeContext, modules: ModuleManager) {
     let mut next_step = node.apply_status.migration_step();
     let mut leadership = node.consensus.watch_leadership();
     loop {
         let is_leader = leadership.borrow_and_update().is_leader;
-        let step = *next_step.borrow_and_update();
-        let Some(number) = step.filter(|_| is_leader) else {
+        let has_step = next_step.borrow_and_update().is_some();
+        if !is_leader || !has_step {
             let changed = tokio::select! {
                 changed = next_step.changed() => changed,
                 changed = leadership.changed() => changed,
@@ -27,11 +26,9 @@ pub(crate) async fn propose_steps(node: NodeContext, gateway: GatewayHandle) {
                 return;
             }
             continue;
-        };
-        // The gateway must learn about the requests and timers of the step, so it proposes the
-        // step. A step that was applied before changes nothing.
-        if let Err(error) = gateway.propose(Operation::MigrationStep { number }).await {
-            tracing::debug!(%error, number, "a migration step was not applied");
+        }
+        if let Err(error) = modules.continue_migration().await {
+            tracing::debug!(%error, "a migration step was not applied");
             node.driver.sleep(RETRY_PAUSE).await;
         }
     }
