@@ -180,11 +180,14 @@ export interface Replay {
   /** The number of older commands, which were repeated on the newest state. */
   repeated: number;
   queries: number;
-  /** The reason why some commands since the flush were left out. */
-  "stopped-because"?: string;
-  /** The number of answers that differ. `differences` has the first few. */
+  /** The reason why some recent calls were not compared. */
+  "left-out"?: string;
+  /** The number of answers that differ. `differences` has the first few, apart from fixed traps. */
   differing: number;
   differences: Difference[];
+  /** The part of `differing` that trapped, and succeeds with the new module. `fixes` has the first few. */
+  fixed?: number;
+  fixes?: Difference[];
   /** The number of answers that only have new fields. `extensions` has the first few. */
   extended?: number;
   extensions?: Difference[];

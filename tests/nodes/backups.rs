@@ -1017,6 +1017,20 @@ async fn comparison_shows_each_different_answer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn comparison_shows_a_fixed_trap_as_one_difference() {
+    use quorate_tests::tally::{ONE_COUNT, ONE_COUNT_BUT_X_TRAPS};
+    let (cluster, backup) = start().await;
+    deploy(&cluster, &Tally { decode: ONE_COUNT_BUT_X_TRAPS, ..Tally::new(1, 1) }.wasm()).await;
+    for name in [b"x", b"a", b"b"] {
+        call(&cluster, name).await;
+    }
+    backup.copy(&cluster, 3).await;
+    let candidate = Tally { decode: ONE_COUNT, ..Tally::new(1, 1) };
+    let (summary, found) = differences(&backup, &candidate).await.unwrap();
+    assert_eq!((summary.compared, summary.differing, summary.fixed), (3, 1, 1), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn comparison_shows_a_hook_that_would_fail() {
     let (cluster, backup) = start().await;
     let (mut client, _) = cluster.create_session().await;

@@ -19,12 +19,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use memory::{ClientConnection, Cluster, ModuleFaults, linearizable_query};
+use memory::{ClientConnection, Cluster, Host, ModuleFaults, linearizable_query};
 use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
+use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::stored_modules::hash_of;
 use quorate_deployment::ModuleManager;
-use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
-use quorate_tests::tally::{CANNOT_DECODE_X, PANICS, TRAPS_AT_SESSION_END, Tally, counted};
+use quorate_protocol::v2::{ClientMessage, KeyLifetime, Outcome, ServerMessage};
+use quorate_tests::tally::{
+    CANNOT_DECODE_X, ONE_COUNT, ONE_COUNT_BUT_X_TRAPS, PANICS, TRAPS_AT_SESSION_END, Tally, counted,
+};
 
 use crate::keyed_commands::{call, count};
 use crate::memory;
@@ -58,6 +61,25 @@ async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientCo
 /// Returns a module with the same code, which the cluster takes for a new one.
 fn with_other_hash(module: Tally) -> Tally {
     Tally { padding: 10, ..module }
+}
+
+fn keyed_command(module: &Tally, key: u8, name: &[u8; 1]) -> Operation {
+    let header = KeyedCommandHeader {
+        key: [key; 16],
+        lifetime: KeyLifetime::Minutes,
+        fingerprint: [0; 16],
+        module: hash_of(&module.wasm()),
+        session: None,
+        client: String::new(),
+        position: None,
+        link: None,
+    };
+    Operation::KeyedCommand { header, payload: name.to_vec() }
+}
+
+/// Writes one entry straight into the log.
+async fn propose(host: &Host, operations: Vec<Operation>) {
+    host.group.consensus().propose_operations(0, operations).await.unwrap();
 }
 
 /// Runs a dry run without an argument for the migration.
@@ -178,6 +200,7 @@ async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
             let replay = dry_run(manager, module).await.replay.unwrap();
             let found = (replay.complete, replay.repeated, replay.differing);
             assert_eq!(found, (is_complete, 2, differing), "{replay:?}");
+            assert_eq!(replay.left_out, None);
         }
         host.group.state().flush_memtable().await.unwrap();
     }
@@ -369,6 +392,8 @@ async fn data_check_without_time_is_incomplete() {
     let check = report.data_check.unwrap();
     // Even without time, the check reads one of the two values.
     assert_eq!((check.values, check.complete, check.unreadable()), (1, false, None));
+    let replay = report.replay.unwrap();
+    assert!(replay.left_out.is_some() && replay.commands + replay.repeated == 0, "{replay:?}");
 }
 
 /// Code that sets the timer `t`, for the distant future.
@@ -421,8 +446,49 @@ async fn dry_run_shows_a_corrected_trap_after_much_other_traffic() {
     }
     leader(&cluster).await.group.state().flush_memtable().await.unwrap();
     let replay = dry_run(&manager, &Tally::new(1, 1)).await.replay.unwrap();
-    let [shown] = &*replay.differences else { panic!("{replay:?}") };
+    let [shown] = &*replay.fixes else { panic!("{replay:?}") };
     assert!(shown.was.starts_with("trapped"), "{shown:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn trap_of_only_one_module_is_one_difference() {
+    let traps = Tally { decode: ONE_COUNT_BUT_X_TRAPS, ..Tally::new(1, 1) };
+    let succeeds = Tally { decode: ONE_COUNT, ..Tally::new(1, 1) };
+    for (active, new, fixed) in [(&traps, &succeeds, 1), (&succeeds, &traps, 0)] {
+        let (cluster, _client) = start(&[], &Arc::default()).await;
+        let host = leader(&cluster).await;
+        let manager = host.group.modules();
+        crate::modules::deploy(manager, active).await.unwrap();
+        host.group.state().flush_memtable().await.unwrap();
+        let command = |key, name| keyed_command(active, key, name);
+        propose(host, vec![command(1, b"a"), command(2, b"x"), command(3, b"b")]).await;
+        propose(host, vec![command(4, b"c")]).await;
+        // The commands are replayed before the flush, and repeated after it.
+        for calls in [(4, 0), (0, 4)] {
+            let replay = dry_run(manager, new).await.replay.unwrap();
+            assert_eq!((replay.commands, replay.repeated), calls, "{replay:?}");
+            assert_eq!((replay.differing, replay.fixed), (1, fixed), "{replay:?}");
+            assert!(replay.complete && replay.compared_hashes == replay.entries, "{replay:?}");
+            host.group.state().flush_memtable().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_leaves_out_a_command_that_was_paused() {
+    let (cluster, _client) = start(&[], &Arc::default()).await;
+    let host = leader(&cluster).await;
+    let command = |key| keyed_command(&Tally::new(1, 1), key, b"a");
+    propose(host, vec![Operation::RefuseAsPaused, command(1), command(2)]).await;
+    for calls in [(1, 0), (0, 1)] {
+        let replay = dry_run(host.group.modules(), &Tally::new(6, 1)).await.replay.unwrap();
+        assert_eq!(
+            ((replay.commands, replay.repeated), replay.differing),
+            (calls, 1),
+            "{replay:?}"
+        );
+        host.group.state().flush_memtable().await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -125,6 +125,13 @@ pub const CANNOT_DECODE_X: &str = "
         (i32.store (i32.const 1025) (i32.const 0xffff0001))
         (return (i64.const 0x0000040000000005))))";
 
+/// Code that makes all names of one letter share a count, like a sequence of ids.
+pub const ONE_COUNT: &str = "(i32.store8 (i32.const 65598) (i32.const 97))";
+/// Like [`ONE_COUNT`], but the name `x` traps.
+pub const ONE_COUNT_BUT_X_TRAPS: &str = "
+    (if (i32.eq (i32.load8_u (i32.const 65598)) (i32.const 120)) (then unreachable))
+    (i32.store8 (i32.const 65598) (i32.const 97))";
+
 /// Changes the version in the manifest of a module, and thus its hash.
 pub fn with_version(wasm: &[u8], version: &str) -> Vec<u8> {
     with_manifest(wasm, |manifest| {

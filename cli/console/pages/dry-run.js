@@ -40,12 +40,14 @@ export function dryRunView(report, problem) {
       replay["traps-was"] + replay["traps-would"] > 0 &&
       `${count(replay["traps-was"])} → ${count(replay["traps-would"])}`,
   });
+  const fixed = replay?.fixed ?? 0;
   return create(
     "section",
     { "aria-label": "Dry run" },
     verdict(report, problem),
-    // `differing` and `extended` count all such answers. `differences` and `extensions` have only the first few.
-    differences("Different answers", replay?.differences ?? [], replay?.differing ?? 0),
+    // The numbers count all such answers, but the lists have only the first few.
+    differences("Different answers", replay?.differences ?? [], (replay?.differing ?? 0) - fixed),
+    differences("Calls that trapped, and now succeed", replay?.fixes ?? [], fixed),
     differences("Answers that only have new fields", replay?.extensions ?? [], replay?.extended ?? 0),
     heading("What was tried"),
     panel(create("div", { class: "padded" }, summary)),
@@ -78,10 +80,11 @@ function verdict({ replay, transition, "data-check": check }, problem) {
 /** @param {Replay | null} replay */
 function replayWarnings(replay) {
   if (!replay) return ["No answers were compared."];
+  if (replay["left-out"]) return ["Some recent calls were not compared."];
   if (replay.commands + replay.repeated + replay.queries + replay.differing === 0) {
     return ["No answers were compared, because there were no recent commands or queries."];
   }
-  return replay["stopped-because"] ? [`Some commands were left out: ${replay["stopped-because"]}`] : [];
+  return [];
 }
 
 /**

@@ -11,8 +11,8 @@
 //!
 //! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M][&max-pause-ms=P][&deployment=true]` (leader)
 //! takes the file of a module, and returns a [`DryRunReport`]. To pass an argument to the module's migration, append it to the file, and set
-//! `argument-bytes` to its length. `wait-ms` is the time for the check of the data: 10,000 by default, and at most
-//! 240,000. `max-pause-ms` and `deployment` are as in an activation.
+//! `argument-bytes` to its length. `wait-ms` is the time for the check of the data, and again for the comparison of calls:
+//! 30,000 by default, and at most 240,000. `max-pause-ms` and `deployment` are as in an activation.
 
 use std::fmt;
 
@@ -133,7 +133,7 @@ pub struct MigrationReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     pub milliseconds: f64,
-    /// The part of that time in which commands would wait.
+    /// The time for which commands would wait, including that for the invariants.
     #[serde(default)]
     pub pause: ExpectedPause,
     /// The fuel that the module has used in all steps. Fuel measures executed instructions.
@@ -261,9 +261,12 @@ pub struct ReplayReport {
     pub diverged_at: Option<u64>,
     /// True if all commands since the flush were replayed, and no hash differed from that of the node's real state.
     pub complete: bool,
-    /// The reason for leaving out recent calls.
+    /// The reason why the replay is not complete. The commands since the flush are then repeated instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_because: Option<String>,
+    /// The reason why some recent calls were not compared at all. If set, the dry run has not passed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<String>,
     /// Number of commands from before the flush that were repeated on the newest state.
     pub repeated: u64,
     /// Number of recent queries that were repeated on the newest state.
@@ -273,8 +276,15 @@ pub struct ReplayReport {
     pub events: u64,
     /// Number of calls with a different answer, request or failure.
     pub differing: u64,
-    /// The first few different answers.
+    /// The first few different answers, apart from fixed traps.
     pub differences: Vec<AnswerDifference>,
+    /// The part of `differing` that are *fixed traps*: calls that trapped, or hooks and timers that failed, and that
+    /// succeed with the new module.
+    #[serde(default)]
+    pub fixed: u64,
+    /// The first few fixed traps.
+    #[serde(default)]
+    pub fixes: Vec<AnswerDifference>,
     /// Number of answers that only have new fields. They do not count as different.
     #[serde(default)]
     pub extended: u64,

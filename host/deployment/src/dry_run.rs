@@ -37,13 +37,16 @@ use crate::{Error, ModuleManager, Terms};
 
 /// Time for each migration of a dry run.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
+/// The comparison of calls ends this long after the start at the latest, so that the report reaches its caller. The
+/// admin server closes a connection after six minutes.
+const DRY_RUN_TIME_MAX: Duration = Duration::from_secs(330);
 /// A long scan checks after this many keys whether it should stop.
 const KEYS_PER_STOP_CHECK: u64 = 4096;
 
 impl ModuleManager {
     /// Tries out a module on copies of the state. Only one dry run runs at a time.
     ///
-    /// The module has `check_time` to decode the data, and the comparison of the rows has the same time again.
+    /// Each stage of the check of the data has `check_time`, and so has the comparison of calls.
     /// `argument` goes to the module's `init` or `migrate`. Cancel-safe: a cancelled dry run stops at the next
     /// migration step or entry.
     ///
@@ -94,7 +97,10 @@ impl ModuleManager {
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
             let compiled = CompiledCandidate::new(&deps, &candidate, Arc::new(watcher)).await?;
-            let mut data = compiled.fill_report(&mut report).await?;
+            let mut data = compiled.fill_report(&mut report, check_time).await?;
+            if let Some(migration) = &mut report.migration {
+                migration.pause = data.verification.add_to(migration.pause, &terms);
+            }
             let changes = compiled.compare_modules()?;
             let objections = changes.verdict(&data, &terms);
             if let Some(check) = &mut data.report {
@@ -169,7 +175,12 @@ struct MigratedCopy<'a> {
 
 impl CompiledCandidate<'_> {
     /// Runs the steps of a dry run, and adds their results to `report`. Returns the result of the check of the data.
-    async fn fill_report(&self, report: &mut DryRunReport) -> Result<DataVerdict, Error> {
+    async fn fill_report(
+        &self,
+        report: &mut DryRunReport,
+        check_time: Duration,
+    ) -> Result<DataVerdict, Error> {
+        let latest_end = self.deps.driver.now() + DRY_RUN_TIME_MAX;
         let view = self.deps.state.view();
         if report.transition == Transition::None {
             // The candidate is active already, so it only reads its data.
@@ -203,11 +214,16 @@ impl CompiledCandidate<'_> {
             verdict.pause = migration.pause;
         }
 
-        let replay = report.replay.insert(self.replay_since_flush(&rebuild).await?);
+        // The replay begins with a second migration, which takes about as long as the first.
+        let migration_ms =
+            report.migration.as_ref().map_or(0.0, |migration| migration.milliseconds);
+        let time = check_time + Duration::from_secs_f64(migration_ms / 1e3);
+        let deadline = latest_end.min(self.deps.driver.now() + time);
+        let replay = report.replay.insert(self.replay_since_flush(&rebuild, deadline).await?);
         // Repeat recent commands and queries, unless the replay has *diverged*: the active module has not arrived at
         // the same state as when the entries first ran. It is then not deterministic, so a difference proves nothing.
         if replay.diverged_at.is_none() {
-            self.repeat_on_newest_state(migrated.comparison, replay).await?;
+            self.repeat_on_newest_state(migrated.comparison, deadline, replay).await?;
         }
         Ok(verdict)
     }

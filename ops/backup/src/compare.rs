@@ -5,17 +5,22 @@
 //! candidate's migration runs on it. A deployment in the log cannot apply to the copy, so the copy is dropped there,
 //! and made again at the next command.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use quorate_core::apply::apply_skipping;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::key::Key;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits};
 use quorate_core::records::{FeatureLevels, NotActivated, Record as _};
-use quorate_core::result::Response;
+use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{StateView, Value};
 use quorate_core::{keys, levels, query, split, stored_modules};
-use quorate_deployment::dry_run::answers::{Comparison, PayloadText, is_event, is_request};
+use quorate_deployment::dry_run::answers::{
+    Comparison, DifferenceKind, EntryComparison, PayloadText, is_event, is_request,
+    unpaused_operations,
+};
 use quorate_engine::Engine;
 use quorate_upgrade::{Activation, Rebuild, TrialState};
 
@@ -79,6 +84,8 @@ pub struct Summary {
     /// Timers and hooks that were compared too.
     pub events: u64,
     pub differing: u64,
+    /// The part of `differing` that has trapped, and succeeds with the candidate.
+    pub fixed: u64,
     /// Answers that only have new fields, which clients ignore.
     pub extended: u64,
     /// Requests that were not compared: a migration was running, or the candidate cannot replace their module.
@@ -156,6 +163,8 @@ struct CandidateState {
     /// The temporary store with the copy.
     scratch: Scratch,
     comparison: Comparison,
+    /// The names of the timers that have failed in the cluster, and succeeded with the candidate.
+    fixed_timers: BTreeSet<Vec<u8>>,
 }
 
 struct Refusal {
@@ -178,13 +187,14 @@ impl Trial<'_> {
         if matches!(entry.operations.first(), Some(Operation::Split(_))) {
             self.copy = None;
         }
-        let requests =
-            entry.operations.iter().filter(|operation| is_request(operation)).count() as u64;
+        let requests = unpaused_operations(&entry)
+            .filter(|(_, operation)| is_request(operation))
+            .count() as u64;
         let events = entry.operations.iter().filter(|operation| is_event(operation)).count() as u64;
         if self.copy.is_none() && requests + events > 0 {
             self.make_copy(step).await?;
         }
-        let Some(CandidateState { scratch, comparison }) = &self.copy else {
+        let Some(CandidateState { scratch, comparison, fixed_timers }) = &mut self.copy else {
             self.summary.skipped += requests;
             return Ok(Vec::new());
         };
@@ -192,27 +202,50 @@ impl Trial<'_> {
         // A command may name the module that it is meant for, and the candidate would refuse it. So let such commands
         // name the candidate.
         comparison.address(&mut entry);
-        let candidate_results = scratch.apply(engine, step.result.index, &entry, step.skips)?;
-        scratch.state.wait_for_capacity().await?;
         self.summary.compared += requests;
         self.summary.events += events;
 
+        let index = step.result.index;
+        let content = entry.encode();
         let mut differences = Vec::new();
-        for found in comparison.differences(&entry, step.result, &candidate_results) {
-            if found.is_extended {
-                self.summary.extended += 1;
-                continue;
+        // The original results are given, so only the candidate can drop a call.
+        let mut rounds = EntryComparison::new(step.skips);
+        let writes = loop {
+            let results =
+                apply_skipping(&scratch.view(), engine, index, &content, &rounds.skips(), None)?;
+            for found in rounds.select(comparison.differences(&entry, step.result, &results)) {
+                let operation = &entry.operations[found.position as usize];
+                if let Operation::FireTimer { name, .. } = operation {
+                    // The cluster repeats a failed timer, which the candidate has finished.
+                    let is_retry = found.was.has_failed()
+                        && matches!(found.would.result, Some(OperationResult::Refused(_)));
+                    if is_retry && fixed_timers.contains(name) {
+                        continue;
+                    }
+                    if found.kind == DifferenceKind::FixedTrap {
+                        fixed_timers.insert(name.clone());
+                    }
+                }
+                if found.kind == DifferenceKind::NewFields {
+                    self.summary.extended += 1;
+                    continue;
+                }
+                self.summary.differing += 1;
+                self.summary.fixed += u64::from(found.kind == DifferenceKind::FixedTrap);
+                let limits = &query::limits(&**step.before)?.module;
+                let text = |module| PayloadText { engine, module, limits, bytes_max: usize::MAX };
+                differences.push(Difference {
+                    origin: Origin::of(step, found.position, operation, engine)?,
+                    was: text(comparison.replaced).observation(&found.was),
+                    would: text(comparison.new).observation(&found.would),
+                });
             }
-            self.summary.differing += 1;
-            let limits = &query::limits(&**step.before)?.module;
-            let text = |module| PayloadText { engine, module, limits, bytes_max: usize::MAX };
-            let operation = &entry.operations[found.position as usize];
-            differences.push(Difference {
-                origin: Origin::of(step, found.position, operation, engine)?,
-                was: text(comparison.replaced).observation(&found.was),
-                would: text(comparison.new).observation(&found.would),
-            });
-        }
+            if rounds.is_complete() {
+                break results.writes;
+            }
+        };
+        scratch.write(writes);
+        scratch.state.wait_for_capacity().await?;
         Ok(differences)
     }
 
@@ -240,7 +273,7 @@ impl Trial<'_> {
             }
         }
         let comparison = Comparison::new(&**step.before, &*scratch.view(), hash)?;
-        self.copy = Some(CandidateState { scratch, comparison });
+        self.copy = Some(CandidateState { scratch, comparison, fixed_timers: BTreeSet::new() });
         self.refusal = None;
         Ok(())
     }

@@ -41,6 +41,9 @@ pub(crate) struct BackupCompareArgs {
     /// Start at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_time)]
     since: Moment,
+    /// Pass although calls that trapped now succeed
+    #[arg(long)]
+    accept_fixed_traps: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -77,16 +80,21 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
     host.progress.end();
     warn_of_damage(&archive);
 
-    let Summary { searched, compared, events, differing, extended, skipped } = &summary;
+    let Summary { searched, compared, events, differing, fixed, extended, skipped } = &summary;
     let numbers = json!({
         "compared": compared, "differing": differing, "extended": extended, "skipped": skipped,
-        "events": events,
+        "events": events, "fixed": fixed,
     });
     print_result(&numbers, |_| summary_text(&summary), options)?;
-    if *differing > 0 {
+    if differing > fixed {
         let text = "the new module gives different answers, requests or failures";
         return Err(CliError::new(ErrorKind::ModuleRejected, Slug::ModuleAnswersDiffer, text)
             .hint("the first difference may be the cause of later ones"));
+    }
+    if *fixed > 0 && !args.accept_fixed_traps {
+        let text = "the only difference is that calls which trapped now succeed";
+        return Err(CliError::new(ErrorKind::ModuleRejected, Slug::ModuleAnswersDiffer, text)
+            .hint("if you want this, repeat the command with --accept-fixed-traps"));
     }
     if *compared == 0 {
         let text = "there are no commands to compare in this time";
@@ -109,9 +117,12 @@ impl DifferenceOutput {
 }
 
 fn summary_text(summary: &Summary) -> String {
-    let Summary { searched, compared, events, differing, extended, skipped } = summary;
+    let Summary { searched, compared, events, differing, fixed, extended, skipped } = summary;
     let entries = describe_searched(searched);
     let mut text = format!("{differing} of {} operations differ, in {entries}", compared + events);
+    if *fixed > 0 {
+        text += &format!("\n{fixed} of these trapped, and now succeed");
+    }
     if *extended > 0 {
         text += &format!("\n{extended} answers only have new fields");
     }

@@ -47,6 +47,7 @@ impl ConsentArgs {
             names: self.accept.clone(),
             breaks_clients: self.break_clients,
             is_outdated: options.yes,
+            ..Consent::default()
         }
     }
 }

@@ -51,6 +51,9 @@ pub(crate) struct ModuleDeployArgs {
     /// Only try the migration and recent commands on a copy of the data; changes nothing
     #[arg(long)]
     dry_run: bool,
+    /// Let a dry run pass although calls that trapped now succeed
+    #[arg(long, requires = "dry_run")]
+    accept_fixed_traps: bool,
     /// Treatment of the active module and its data
     #[arg(long, value_enum, default_value_t = DeployMode::Auto)]
     mode: DeployMode,
@@ -85,7 +88,8 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
         _ => options.partitions().await?,
     };
     let clusters = partitions.all()?;
-    let settings = args.activation.settings(options)?;
+    let mut settings = args.activation.settings(options)?;
+    settings.consent.fixed_traps = args.accept_fixed_traps;
     let code = Bytes::from(read_module(&args.file)?);
     // The deployment itself compares a listed cluster with its place.
     if options.chosen_service()?.is_none() {

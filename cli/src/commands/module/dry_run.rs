@@ -122,7 +122,9 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     if replay.events > 0 {
         fields.push(("hooks and timers", format!("{} compared", replay.events)));
     }
-    if has_no_calls && replay.diverged_at.is_none() {
+    if let Some(reason) = &replay.left_out {
+        fields.push(("left out", reason.clone()));
+    } else if has_no_calls && replay.diverged_at.is_none() {
         let text = "NOTHING was compared, because there were no recent commands or queries";
         fields.push(("answers", text.to_owned()));
         return;
@@ -130,7 +132,11 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     add_replayed_entries(replay, fields);
     fields.push(("repeated", format!("{repeated} earlier commands, {queries} queries")));
     fields.push(("answers", format!("{differing} differ")));
-    add_differences(&replay.differences, *differing, fields);
+    add_differences(&replay.differences, differing.saturating_sub(replay.fixed), fields);
+    if replay.fixed > 0 {
+        fields.push(("fixed traps", format!("{} of these trapped, and now succeed", replay.fixed)));
+        add_differences(&replay.fixes, replay.fixed, fields);
+    }
     // `extended` counts the answers that differ only by new fields, and `extensions` has examples of them.
     if replay.extended > 0 {
         let text = format!("in {} answers, which is not an error", replay.extended);
@@ -295,6 +301,22 @@ mod tests {
         untried.replay = Some(ReplayReport::default());
         assert!(format_report(&untried).contains("NOTHING was compared"));
         assert!(dry_run_problem(&untried).is_none());
+    }
+
+    #[test]
+    fn fixed_traps_and_left_out_calls_are_shown() {
+        let mut fixing = report();
+        if let Some(replay) = &mut fixing.replay {
+            replay.differing = 1;
+            replay.fixed = 1;
+            replay.fixes = std::mem::take(&mut replay.differences);
+            replay.left_out = Some("no time".to_owned());
+        }
+        let text = format_report(&fixing);
+        for expected in ["1 differ", "1 of these trapped", "1003:4", "no time"] {
+            assert!(text.contains(expected), "{text}");
+        }
+        assert!(!text.contains("and 1 more"), "{text}");
     }
 
     #[test]

@@ -5,7 +5,11 @@
 
 mod added_fields;
 mod comparison;
+mod entry_comparison;
 mod payload_text;
 
-pub use comparison::{Comparison, Difference, Observation, is_event, is_request};
+pub use comparison::{
+    Comparison, Difference, DifferenceKind, Observation, is_event, is_request, unpaused_operations,
+};
+pub use entry_comparison::EntryComparison;
 pub use payload_text::PayloadText;

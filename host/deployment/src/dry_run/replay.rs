@@ -12,11 +12,11 @@
 //! A timer or the end of a session may be rare, and a timer that has fired cannot be repeated. So at last, a sample of
 //! the waiting timers fires, and a sample of the live sessions expires.
 //!
-//! [`ReplayComparison`] executes all these, and compares the answers, requests and failures.
+//! [`ReplayComparison`] executes all these, and compares the answers, requests and failures. If a chosen call is not
+//! compared, as when the time is over, the report says so in `left_out`, and the dry run fails.
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_admin_api::ReplayReport;
 use quorate_core::context::OperationId;
@@ -31,13 +31,9 @@ use super::future_events::FutureEvent;
 use super::trial_migration::TrialActivation;
 use crate::check::candidate::CompiledCandidate;
 use crate::check::scratch_state::ScratchState;
-use crate::dry_run::answers::is_request;
+use crate::dry_run::answers::{is_request, unpaused_operations};
 use crate::error::Error;
 
-/// Time for each of the two parts.
-const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
-/// Further time for the queries, and again for waiting timers and live sessions, so that slow commands cannot hide them.
-const SAMPLE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Number of older commands that are repeated because the active module has trapped at them.
 const REPEATED_TRAPS_MAX: usize = 8;
 /// Number of entries from before the flush whose commands are repeated.
@@ -51,12 +47,13 @@ impl CompiledCandidate<'_> {
     pub(super) async fn replay_since_flush(
         &self,
         rebuild: &Rebuild,
+        deadline: Instant,
     ) -> Result<ReplayReport, Error> {
         let flushed = self.deps.state.flushed();
         let from = flushed.position().map_or(0, |position| position.index + 1);
         // `to` is the last replayed entry, so it is less than `from` until there is one.
         let mut report = ReplayReport { from, to: from.saturating_sub(1), ..Default::default() };
-        report.stopped_because = self.replay_on(flushed, rebuild, &mut report).await?;
+        report.stopped_because = self.replay_on(flushed, rebuild, deadline, &mut report).await?;
         report.complete = report.stopped_because.is_none() && report.diverged_at.is_none();
         Ok(report)
     }
@@ -76,6 +73,7 @@ impl CompiledCandidate<'_> {
         &self,
         flushed: Arc<dyn StateView>,
         rebuild: &Rebuild,
+        deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<Option<String>, Error> {
         let indexes = report.from..self.applied_end();
@@ -96,20 +94,21 @@ impl CompiledCandidate<'_> {
         let mut comparison = ReplayComparison::new(self, copy)?;
         // The timers that the activation sets are tried later, on the newest state.
         let of_activation = comparison.new_timers()?;
-        let stopped_because = self.replay_entries(&comparison, indexes, report).await?;
+        let stopped_because =
+            self.replay_entries(&mut comparison, indexes, deadline, report).await?;
         let mut timers = comparison.new_timers()?;
         timers.retain(|timer| !of_activation.contains(timer));
-        self.try_timers(timers, &mut comparison, report)?;
-        Ok(stopped_because.or_else(|| report.stopped_because.take()))
+        self.try_timers(timers, &mut comparison, deadline, report)?;
+        Ok(stopped_because)
     }
 
     fn try_timers(
         &self,
         timers: Vec<FutureEvent>,
         comparison: &mut ReplayComparison<'_>,
+        deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
-        let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
         for timer in timers {
             if self.has_time(deadline, report) {
                 comparison.try_new_timer(timer, report)?;
@@ -139,11 +138,11 @@ impl CompiledCandidate<'_> {
     /// `report.diverged_at`.
     async fn replay_entries(
         &self,
-        comparison: &ReplayComparison<'_>,
+        comparison: &mut ReplayComparison<'_>,
         indexes: Range<u64>,
+        deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<Option<String>, Error> {
-        let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
         let recorded_hashes = self.deps.apply_status.hashes();
         let mut next = indexes.start;
         while next < indexes.end {
@@ -156,8 +155,8 @@ impl CompiledCandidate<'_> {
                     // The result is no longer wanted. The error only serves to end the dry run.
                     return Err(Error::Busy);
                 }
-                if self.deps.driver.now() >= deadline {
-                    return Ok(Some(format!("it took longer than {REPLAY_TIME_MAX:?}")));
+                if !self.has_time(deadline, report) {
+                    return Ok(Some("the time was over".to_owned()));
                 }
                 let index = entry.position.index;
                 // Only a normal entry has operations. The other kinds are Raft's own, such as a change of members.
@@ -168,7 +167,7 @@ impl CompiledCandidate<'_> {
                         return Ok(Some(format!("a deployment was tried at entry {index}")));
                     }
                     let recorded_hash = hash_at(&recorded_hashes, index);
-                    comparison.replay(index, decode(&entry.content)?, recorded_hash, report)?;
+                    comparison.replay(index, &decode(&entry.content)?, recorded_hash, report)?;
                     if report.diverged_at.is_some() {
                         return Ok(None);
                     }
@@ -184,6 +183,7 @@ impl CompiledCandidate<'_> {
     pub(super) async fn repeat_on_newest_state(
         &self,
         mut comparison: ReplayComparison<'_>,
+        deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
         // A reinstall is meant to delete timers, and to end sessions.
@@ -191,22 +191,20 @@ impl CompiledCandidate<'_> {
         if keeps_data {
             comparison.report_ended_sessions(report)?;
         }
-        self.repeat_recent_operations(&mut comparison, report).await?;
-        let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
+        self.repeat_recent_operations(&mut comparison, deadline, report).await?;
         for query in self.deps.queries.recent() {
             if self.has_time(deadline, report) {
                 comparison.compare_query(&query, report);
             }
         }
         if keeps_data {
-            let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
             let new_timers = comparison.new_timers()?;
             for event in comparison.future_events()? {
                 if self.has_time(deadline, report) {
                     comparison.compare_future_event(event, report)?;
                 }
             }
-            self.try_timers(new_timers, &mut comparison, report)?;
+            self.try_timers(new_timers, &mut comparison, deadline, report)?;
         }
         Ok(())
     }
@@ -215,8 +213,7 @@ impl CompiledCandidate<'_> {
     fn has_time(&self, deadline: Instant, report: &mut ReplayReport) -> bool {
         let has_time = self.deps.driver.now() < deadline && !self.is_cancelled();
         if !has_time {
-            report.stopped_because =
-                Some("there was no time to compare all recent calls".to_owned());
+            report.left_out = Some("there was no time to compare all recent calls".to_owned());
         }
         has_time
     }
@@ -224,9 +221,9 @@ impl CompiledCandidate<'_> {
     async fn repeat_recent_operations(
         &self,
         comparison: &mut ReplayComparison<'_>,
+        deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
-        let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
         // `report.from` is the first entry after the flush. A complete replay has covered everything from there on.
         // Otherwise those entries are repeated too.
         let end = if report.complete { report.from } else { self.applied_end() };
@@ -240,15 +237,23 @@ impl CompiledCandidate<'_> {
         }
         while next < end {
             let entries = self.read_some_entries(next..end).await?;
-            let Some(last) = entries.last() else { break };
+            let Some(last) = entries.last() else {
+                report.left_out = Some("the log was purged during the dry run".to_owned());
+                break;
+            };
             next = last.position.index + 1;
             for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
                 let index = entry.position.index;
-                for (position, operation) in (0..).zip(decode(&entry.content)?.operations) {
+                let entry = decode(&entry.content)?;
+                for (position, operation) in unpaused_operations(&entry) {
                     if !self.has_time(deadline, report) {
                         return Ok(());
                     }
-                    comparison.repeat(OperationId { index, position }, operation, report)?;
+                    comparison.repeat(
+                        OperationId { index, position },
+                        operation.clone(),
+                        report,
+                    )?;
                 }
             }
         }

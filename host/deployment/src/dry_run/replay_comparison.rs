@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_admin_api::{AnswerDifference, ReplayReport};
-use quorate_core::apply::{EntryResult, Output};
+use quorate_core::apply::{EntryResult, Output, Skip, apply_skipping};
 use quorate_core::context::OperationId;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
 use quorate_core::module::{MALFORMED_PAYLOAD, ModuleHash, PayloadKind, Trap};
@@ -27,13 +27,16 @@ use quorate_upgrade::{TRIAL_INDEX, TrialState as _};
 use super::future_events::{self, FutureEvent};
 use crate::check::candidate::CompiledCandidate;
 use crate::check::scratch_state::ScratchState;
-use crate::dry_run::answers::{Comparison, Difference, PayloadText, is_event, is_request};
+use crate::dry_run::answers::{
+    Comparison, Difference, DifferenceKind, EntryComparison, PayloadText, is_event, is_request,
+    unpaused_operations,
+};
 use crate::error::Error;
 
 /// Maximum number of differing answers that the report shows. Further ones are only counted.
 const DIFFERENCES_MAX: usize = 20;
-/// Maximum number of *extensions* that the report shows. These are answers that differ only by having new fields.
-const EXTENSIONS_MAX: usize = 5;
+/// Maximum number of answers with new fields that the report shows, and of fixed traps.
+const EXAMPLES_MAX: usize = 5;
 /// Bytes of a payload that the report shows.
 const DISPLAYED_BYTES_MAX: usize = 256;
 
@@ -42,6 +45,8 @@ pub(super) struct ReplayComparison<'a> {
     compiled: &'a CompiledCandidate<'a>,
     old: ScratchState,
     new: ScratchState,
+    /// Continues the real history once `old` lacks a dropped call, so that the hashes can still be compared.
+    original: Option<ScratchState>,
     /// Compares the results of both modules. Its field `replaced` is the hash of the active module.
     comparison: Comparison,
     /// The log index that the next repeated command gets. Modules derive ids from it.
@@ -63,47 +68,89 @@ impl<'a> ReplayComparison<'a> {
     ) -> Result<Self, Fault> {
         let old = ScratchState::new(Arc::clone(&new.base));
         let comparison = Comparison::new(&old, &new, compiled.candidate.hash)?;
-        Ok(Self { compiled, old, new, comparison, next_index: compiled.applied_end() })
+        let next_index = compiled.applied_end();
+        Ok(Self { compiled, old, new, original: None, comparison, next_index })
     }
 
-    /// Applies `entry` with the active module, and then with the new one.
-    fn apply_to_both(&self, index: u64, entry: &mut Entry) -> Result<BothResults, Fault> {
+    /// Applies `entry` with both modules, but does not store the writes.
+    fn run_both(&self, index: u64, entry: &Entry, skips: &[Skip]) -> Result<BothResults, Fault> {
         let modules = &*self.compiled.modules;
-        // The empty list says that no operation is skipped.
-        let was = self.old.apply(modules, index, entry, &[])?;
+        let run = |copy: &ScratchState, entry: &Entry| {
+            apply_skipping(&copy.view(), modules, index, &entry.encode(), skips, None)
+        };
         // A command with an idempotency key names a module, and is refused if a different module is active. So
         // `address` rewrites such commands to name the new module.
-        self.comparison.address(entry);
-        let would = self.new.apply(modules, index, entry, &[])?;
-        Ok(BothResults { was, would })
+        let mut addressed = entry.clone();
+        self.comparison.address(&mut addressed);
+        Ok(BothResults { was: run(&self.old, entry)?, would: run(&self.new, &addressed)? })
+    }
+
+    fn store(&self, results: BothResults) {
+        self.old.write(results.was.writes);
+        self.new.write(results.would.writes);
+    }
+
+    /// Reports the differences in `results`, which come from [`Self::run_both`]. Then stores the writes of all calls
+    /// that are not dropped. `name` describes the operation at a position.
+    fn compare_and_store(
+        &self,
+        entry: &Entry,
+        mut results: BothResults,
+        name: impl Fn(u32) -> String,
+        report: &mut ReplayReport,
+    ) -> Result<(), Fault> {
+        let mut rounds = EntryComparison::new(&[]);
+        loop {
+            let differences = self.comparison.differences(entry, &results.was, &results.would);
+            for difference in rounds.select(differences) {
+                self.report_difference(&name(difference.position), &difference, report);
+            }
+            if rounds.is_complete() {
+                self.store(results);
+                return Ok(());
+            }
+            results = self.run_both(results.was.index, entry, &rounds.skips())?;
+        }
     }
 
     /// Replays an entry of the log. `recorded_hash` is the hash that the node's state had after this entry, if it is
     /// known. Sets `report.diverged_at` if the active module does not reproduce that hash.
     pub(super) fn replay(
-        &self,
+        &mut self,
         index: u64,
-        mut entry: Entry,
+        entry: &Entry,
         recorded_hash: Option<[u8; 32]>,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
-        let BothResults { was, would } = self.apply_to_both(index, &mut entry)?;
+        let results = self.run_both(index, entry, &[])?;
+        let BothResults { was, would } = &results;
+        let drops_a_call = self
+            .comparison
+            .differences(entry, was, would)
+            .any(|found| found.kind.has_one_failure());
+        if drops_a_call && self.original.is_none() {
+            let shared = self.old.view();
+            self.old = ScratchState::new(Arc::clone(&shared));
+            self.original = Some(ScratchState::new(shared));
+        }
+        let hash = match &self.original {
+            Some(original) => original.apply(&*self.compiled.modules, index, entry, &[])?.hash,
+            None => was.hash,
+        };
         if let Some(recorded_hash) = recorded_hash {
-            if recorded_hash != was.hash {
+            if recorded_hash != hash {
                 report.diverged_at = Some(index);
                 return Ok(());
             }
             report.compared_hashes += 1;
         }
-        count_replayed(&entry, &was, &would, report);
-        for difference in self.comparison.differences(&entry, &was, &would) {
-            self.report_difference(
-                &format!("{index}:{}", difference.position),
-                &difference,
-                report,
-            );
-        }
-        Ok(())
+        count_replayed(entry, was, would, report);
+        Ok(self.compare_and_store(
+            entry,
+            results,
+            |position| format!("{index}:{position}"),
+            report,
+        )?)
     }
 
     /// Repeats an earlier command or event of a session. The operation runs as a new one, in an entry of its own.
@@ -123,7 +170,7 @@ impl<'a> ReplayComparison<'a> {
             return Ok(());
         }
         report.repeated += u64::from(is_command);
-        self.compare_new_entry(&format!("{index}:{position}"), entry, report)
+        self.compare_new_entry(&format!("{index}:{position}"), &entry, report)
     }
 
     pub(super) fn future_events(&self) -> Result<Vec<FutureEvent>, Fault> {
@@ -144,15 +191,16 @@ impl<'a> ReplayComparison<'a> {
         timer: FutureEvent,
         report: &mut ReplayReport,
     ) -> Result<(), Fault> {
-        let mut entry = self.new_entry(timer.operation);
-        let BothResults { was, would } = self.apply_to_both(self.next_index, &mut entry)?;
+        let entry = self.new_entry(timer.operation);
+        let results = self.run_both(self.next_index, &entry, &[])?;
         self.next_index += 1;
-        for difference in self.comparison.differences(&entry, &was, &would) {
+        for difference in self.comparison.differences(&entry, &results.was, &results.would) {
             if difference.would.outputs.iter().any(|output| matches!(output, Output::HookFailed(_)))
             {
                 self.report_difference(&timer.description, &difference, report);
             }
         }
+        self.store(results);
         Ok(())
     }
 
@@ -162,15 +210,14 @@ impl<'a> ReplayComparison<'a> {
         report: &mut ReplayReport,
     ) -> Result<(), Fault> {
         let entry = self.new_entry(event.operation);
-        self.compare_new_entry(&event.description, entry, report)
+        self.compare_new_entry(&event.description, &entry, report)
     }
 
     /// Reports the sessions that the activation has ended. Call this before any operation is repeated.
     pub(super) fn report_ended_sessions(&self, report: &mut ReplayReport) -> Result<(), Fault> {
         for (session, _) in query::session_summaries(&self.old)? {
             if query::session(&self.new, session)?.is_none() {
-                let is_extended = false;
-                add_difference(report, is_extended, || AnswerDifference {
+                add_difference(report, DifferenceKind::Content, || AnswerDifference {
                     to: format!("session {session}"),
                     was: "open".to_owned(),
                     would: "closed by the deployment".to_owned(),
@@ -193,16 +240,13 @@ impl<'a> ReplayComparison<'a> {
     fn compare_new_entry(
         &mut self,
         name: &str,
-        mut entry: Entry,
+        entry: &Entry,
         report: &mut ReplayReport,
     ) -> Result<(), Fault> {
-        let BothResults { was, would } = self.apply_to_both(self.next_index, &mut entry)?;
+        let results = self.run_both(self.next_index, entry, &[])?;
         self.next_index += 1;
-        report.events += count_events(&entry, &was);
-        for difference in self.comparison.differences(&entry, &was, &would) {
-            self.report_difference(name, &difference, report);
-        }
-        Ok(())
+        report.events += count_events(entry, &results.was);
+        self.compare_and_store(entry, results, |_| name.to_owned(), report)
     }
 
     /// Returns true if a command from the entry `index` was sent to an earlier module, and the active module cannot
@@ -317,21 +361,25 @@ impl<'a> ReplayComparison<'a> {
         let is_overloaded = |answer: &Outcome| matches!(answer, Outcome::Overloaded { .. });
         // This outcome depends on the load of the node, and says nothing about the modules.
         if is_overloaded(&was) || is_overloaded(&would) {
+            report.left_out = Some("the node was too busy to repeat a query".to_owned());
             return;
         }
         report.queries += 1;
         if was == would {
             return;
         }
-        let is_extended = match (&was, &would) {
-            (Outcome::Success { payload: was }, Outcome::Success { payload: would }) => {
-                self.comparison.is_extended(was, would)
+        let kind = match (&was, &would) {
+            (Outcome::Success { payload: was }, Outcome::Success { payload: would })
+                if self.comparison.is_extended(was, would) =>
+            {
+                DifferenceKind::NewFields
             }
-            _ => false,
+            (Outcome::Trapped { .. }, Outcome::Success { .. }) => DifferenceKind::FixedTrap,
+            _ => DifferenceKind::Content,
         };
         let old_text = self.payload_text(self.comparison.replaced);
         let new_text = self.payload_text(self.comparison.new);
-        add_difference(report, is_extended, || AnswerDifference {
+        add_difference(report, kind, || AnswerDifference {
             to: old_text.payload(PayloadKind::Query, payload),
             was: show_answer(&was, &old_text),
             would: show_answer(&would, &new_text),
@@ -344,7 +392,7 @@ impl<'a> ReplayComparison<'a> {
         difference: &Difference<'_>,
         report: &mut ReplayReport,
     ) {
-        add_difference(report, difference.is_extended, || AnswerDifference {
+        add_difference(report, difference.kind, || AnswerDifference {
             to: name.to_owned(),
             was: self.payload_text(self.comparison.replaced).observation(&difference.was),
             would: self.payload_text(self.comparison.new).observation(&difference.would),
@@ -372,7 +420,8 @@ fn count_replayed(
     report.fuel_would += would.stats.fuel;
     report.traps_was += was.stats.traps.len() as u64;
     report.traps_would += would.stats.traps.len() as u64;
-    for (operation, result) in entry.operations.iter().zip(&was.results) {
+    for (position, operation) in unpaused_operations(entry) {
+        let result = &was.results[position as usize];
         if is_request(operation) && matches!(result, OperationResult::Responded { .. }) {
             report.commands += 1;
         }
@@ -398,22 +447,28 @@ fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
     }
 }
 
-/// Counts a difference, and describes it if the report has room. `is_extended` says that the new answer only has more
-/// fields. Clients ignore these, so such differences have a list of their own.
+/// Counts a difference, and describes it if the report's list for its kind has room.
 fn add_difference(
     report: &mut ReplayReport,
-    is_extended: bool,
+    kind: DifferenceKind,
     describe: impl FnOnce() -> AnswerDifference,
 ) {
-    if is_extended {
-        report.extended += 1;
-        if report.extensions.len() < EXTENSIONS_MAX {
-            report.extensions.push(describe());
+    let (shown, shown_max) = match kind {
+        DifferenceKind::NewFields => {
+            report.extended += 1;
+            (&mut report.extensions, EXAMPLES_MAX)
         }
-    } else {
-        report.differing += 1;
-        if report.differences.len() < DIFFERENCES_MAX {
-            report.differences.push(describe());
+        DifferenceKind::FixedTrap => {
+            report.differing += 1;
+            report.fixed += 1;
+            (&mut report.fixes, EXAMPLES_MAX)
         }
+        DifferenceKind::Content | DifferenceKind::NewSuccess | DifferenceKind::NewFailure => {
+            report.differing += 1;
+            (&mut report.differences, DIFFERENCES_MAX)
+        }
+    };
+    if shown.len() < shown_max {
+        shown.push(describe());
     }
 }

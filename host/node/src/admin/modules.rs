@@ -27,8 +27,8 @@ use super::request::{JsonBody, Params, wait_time};
 use super::state::{Admin, AdminState};
 use crate::raft_group::RaftGroup;
 
-/// Time for a dry run to check the data, unless the request has `wait-ms`.
-const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(10);
+/// Time for a dry run to check the data, and again to compare calls, unless the request has `wait-ms`.
+const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(30);
 /// The whole dry run must end before the server closes its connection, after six minutes.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 

@@ -3,9 +3,9 @@
 //! In a dry run, the leader tries a module on copies of the data. It runs the migration, lets the module decode the
 //! stored values, and replays recent commands and queries with both modules. The cluster stays unchanged.
 //!
-//! The replay takes the commands of the last seconds, up to 256 earlier log entries and 64 recent queries, for at most
-//! 20 s. It leaves out the calls that carry messages between clusters. The trial of a migration is given up after 20 s
-//! or 256 MiB. The leader sets all these limits.
+//! The replay takes the commands of the last seconds, up to 256 earlier log entries and 64 recent queries. It
+//! leaves out the calls that carry messages between clusters. The trial of a migration is given up after 20 s or
+//! 256 MiB. The leader sets all these limits.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use quorate_admin_api::{
 
 use super::{Consent, Deployment, verdict};
 use crate::leader::LeaderClient;
-use crate::{AdminClient, CliError, ErrorKind, Result, Slug, UnconfirmedPolicy};
+use crate::{AdminClient, CliError, ErrorKind, Result, Slug, UnconfirmedPolicy, compat};
 
-/// Additional time for the migration and the replay, for which the leader has fixed limits.
-const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(72);
+/// Additional time for the trials of the migration, for which the leader has fixed limits.
+const MIGRATION_TIME: Duration = Duration::from_secs(72);
 
 /// Lets the leader try the module. `argument` is for its migration or `init` function. The check of the data may take
-/// as long as `settings.wait`.
+/// as long as `settings.wait`, and so may the replay.
 pub(super) async fn request(
     leader: &mut LeaderClient,
     deployment: &Deployment<'_>,
@@ -30,7 +30,7 @@ pub(super) async fn request(
 ) -> Result<DryRunReport> {
     let Deployment { code, settings, .. } = *deployment;
     let dry_run = async |node: AdminClient| {
-        let node = node.until(node.deadline + MIGRATION_AND_REPLAY_TIME);
+        let node = node.until(node.deadline + MIGRATION_TIME + settings.wait);
         node.dry_run(code, options, argument, settings.wait).await
     };
     let answer = leader.request(UnconfirmedPolicy::Retry, dry_run).await;
@@ -41,6 +41,9 @@ pub(super) async fn request(
         }
         _ => error,
     })?;
+    if let Some(replay) = &mut report.replay {
+        compat::find_left_out_calls(replay);
+    }
     // The leader was not told what the user accepts.
     if let Some(check) = &mut report.data_check {
         check.set_changes(&report.objections, &settings.consent.names);
@@ -49,7 +52,7 @@ pub(super) async fn request(
 }
 
 /// Returns an error if the activation would fail or be refused, or would change answers to clients.
-/// An incomplete check of the data is an error too.
+/// An incomplete check of the data is an error too, and so are calls that were left out.
 pub fn dry_run_problem(report: &DryRunReport, consent: &Consent) -> Option<CliError> {
     if let Some(problem) = migration_problem(report) {
         return Some(problem);
@@ -66,7 +69,7 @@ pub fn dry_run_problem(report: &DryRunReport, consent: &Consent) -> Option<CliEr
     if let Some(problem) = problem.or_else(|| check.and_then(unfinished)) {
         return Some(problem);
     }
-    replay_problem(report.replay.as_ref()?)
+    replay_problem(report.replay.as_ref()?, consent)
 }
 
 /// Returns an error if the migration or the `init` function has failed, or has not finished in time.
@@ -105,22 +108,36 @@ fn unfinished(check: &DataCheckReport) -> Option<CliError> {
     Some(error.hint("give the check more time with --wait, at most 4m"))
 }
 
-fn replay_problem(replay: &ReplayReport) -> Option<CliError> {
+fn replay_problem(replay: &ReplayReport, consent: &Consent) -> Option<CliError> {
     if let Some(index) = replay.diverged_at {
         let text =
             format!("the active module did not reproduce its own results, from entry {index} on");
         let error = CliError::new(ErrorKind::Unhealthy, Slug::StateHashMismatch, text);
         return Some(error.hint("compare the nodes with `quorate cluster hash`"));
     }
-    let text = match replay.differing {
-        0 => return None,
-        1 => "the new module gives a different answer, request or failure".to_owned(),
-        count => format!("the new module gives {count} different answers, requests or failures"),
+    let differ = |text: String, hint: &str| {
+        CliError::new(ErrorKind::ModuleRejected, Slug::ModuleAnswersDiffer, text)
+            .hint(format!("the cluster is unchanged; {hint}"))
     };
-    let error = CliError::new(ErrorKind::ModuleRejected, Slug::ModuleAnswersDiffer, text);
-    Some(
-        error.hint("the cluster is unchanged; if you want these changes, deploy without --dry-run"),
-    )
+    let unfixed = replay.differing.saturating_sub(replay.fixed);
+    if unfixed > 0 {
+        let text = match unfixed {
+            1 => "the new module gives a different answer, request or failure".to_owned(),
+            _ => format!("the new module gives {unfixed} different answers, requests or failures"),
+        };
+        return Some(differ(text, "if you want these changes, deploy without --dry-run"));
+    }
+    if let Some(reason) = &replay.left_out {
+        let error = CliError::refused(Slug::ModuleDryRunUnfinished, reason.clone());
+        return Some(
+            error.hint("give it more time with --wait, at most 4m, or try at a quieter time"),
+        );
+    }
+    if replay.fixed == 0 || consent.fixed_traps {
+        return None;
+    }
+    let text = "the only difference is that calls which trapped now succeed".to_owned();
+    Some(differ(text, "if you want this, repeat the command with --accept-fixed-traps"))
 }
 
 #[cfg(test)]
@@ -161,6 +178,33 @@ mod tests {
         let problem = dry_run_problem(&report_with(incomplete)).unwrap();
         assert_eq!(problem.exit(), Exit::REFUSED);
         assert_eq!(problem.slug(), Slug::ModuleDryRunUnfinished);
+    }
+
+    #[test]
+    fn consent_to_fixed_traps_covers_nothing_else() {
+        let slug = |differing, left_out: Option<&str>, fixed_traps| {
+            let left_out = left_out.map(str::to_owned);
+            let replay = ReplayReport { differing, fixed: 1, left_out, ..Default::default() };
+            replay_problem(&replay, &Consent { fixed_traps, ..Consent::default() })
+                .map(|problem| problem.slug())
+        };
+        assert_eq!(slug(1, None, false), Some(Slug::ModuleAnswersDiffer));
+        assert_eq!(slug(1, None, true), None);
+        assert_eq!(slug(2, None, true), Some(Slug::ModuleAnswersDiffer));
+        assert_eq!(slug(1, Some("no time"), true), Some(Slug::ModuleDryRunUnfinished));
+    }
+
+    #[test]
+    fn left_out_calls_are_an_error_but_repeated_ones_are_not() {
+        let slug = |stopped_because: &str| {
+            let stopped_because = Some(stopped_because.to_owned());
+            let mut replay = ReplayReport { stopped_because, ..Default::default() };
+            compat::find_left_out_calls(&mut replay);
+            replay_problem(&replay, &Consent::default()).map(|problem| problem.slug())
+        };
+        assert_eq!(slug("a deployment was tried at entry 9"), None);
+        let of_release_0_2 = "there was no time to compare all recent calls";
+        assert_eq!(slug(of_release_0_2), Some(Slug::ModuleDryRunUnfinished));
     }
 
     #[test]

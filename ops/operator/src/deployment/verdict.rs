@@ -19,6 +19,8 @@ pub struct Consent {
     pub breaks_clients: bool,
     /// Accepts a withdrawn module, and a lower version.
     pub is_outdated: bool,
+    /// Lets a dry run pass although calls that trapped now succeed.
+    pub fixed_traps: bool,
 }
 
 impl Consent {
@@ -111,8 +113,12 @@ mod tests {
             [Loss, PossibleLoss, BrokenInvariant, Unrun, Unchecked, BrokenClient, Outdated, Pause];
         let verdict = kinds.map(|kind| Objection::new(kind.clone(), format!("{kind:?}"), "", ""));
         assert_eq!(Consent::default().names_in(&verdict), [""; 0]);
-        let broad =
-            Consent { names: vec!["Pause".to_owned()], breaks_clients: true, is_outdated: true };
+        let broad = Consent {
+            names: vec!["Pause".to_owned()],
+            breaks_clients: true,
+            is_outdated: true,
+            ..Consent::default()
+        };
         assert_eq!(broad.names_in(&verdict), ["Pause", "BrokenClient", "Outdated"]);
     }
 }

@@ -4,7 +4,7 @@
 use quorate_core::apply::{EntryResult, Output};
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::keys::TimerEvent;
-use quorate_core::module::ModuleHash;
+use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
@@ -42,6 +42,39 @@ impl<'a> Observation<'a> {
         });
         Self { result, outputs }
     }
+
+    fn trap(&self) -> Option<Trap> {
+        match self.result? {
+            OperationResult::Responded { response: Response::Trapped(trap), .. }
+            | OperationResult::Rejected(Response::Trapped(trap)) => Some(*trap),
+            _ => None,
+        }
+    }
+
+    /// Returns true if a call of the module has failed or has not run, and so has written nothing.
+    pub fn has_failed(&self) -> bool {
+        let is_success = matches!(
+            self.result,
+            None | Some(
+                OperationResult::Responded { response: Response::Success(_), .. }
+                    | OperationResult::Created { .. }
+                    | OperationResult::Fired
+            )
+        );
+        !is_success || self.outputs.iter().copied().any(is_failure)
+    }
+
+    /// Returns true if a trap, or the failure of a hook or timer, is the only thing that `fixed` does not repeat.
+    fn is_fixed_by(&self, fixed: &Self) -> bool {
+        let mut outputs = self.outputs.iter();
+        self.trap().is_some()
+            || (self.result == fixed.result
+                && outputs.all(|output| is_failure(output) || fixed.outputs.contains(output)))
+    }
+}
+
+fn is_failure(output: &Output) -> bool {
+    matches!(output, Output::HookFailed(_))
 }
 
 /// An operation with a different answer, request or failure.
@@ -52,8 +85,28 @@ pub struct Difference<'a> {
     /// The outputs that both modules share at the start are left out.
     pub was: Observation<'a>,
     pub would: Observation<'a>,
+    pub kind: DifferenceKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DifferenceKind {
     /// The answer and the requests only have more fields, which clients ignore.
-    pub is_extended: bool,
+    NewFields,
+    /// The call succeeds with both modules, or fails with both.
+    Content,
+    /// The call has trapped, or is a hook or timer that has failed. It succeeds with the new module.
+    FixedTrap,
+    /// The call was refused, and succeeds with the new module.
+    NewSuccess,
+    /// The call has succeeded, and fails with the new module.
+    NewFailure,
+}
+
+impl DifferenceKind {
+    /// Returns true if the call fails with only one of the modules, so that only the other one writes.
+    pub fn has_one_failure(self) -> bool {
+        matches!(self, Self::FixedTrap | Self::NewSuccess | Self::NewFailure)
+    }
 }
 
 impl Comparison {
@@ -111,6 +164,11 @@ impl Comparison {
             if was == would || matches!(operation, Operation::OperatorCommand { .. }) {
                 return None;
             }
+            // This is the stored response to a dropped call, which a client has sent again.
+            if would.trap() == Some(Trap::Skipped) {
+                return None;
+            }
+            let kind = self.kind_of(&was, &would);
             let shared = was
                 .outputs
                 .iter()
@@ -119,9 +177,18 @@ impl Comparison {
                 .count();
             was.outputs.drain(..shared);
             would.outputs.drain(..shared);
-            let is_extended = self.only_adds_fields(&was, &would);
-            Some(Difference { position, was, would, is_extended })
+            Some(Difference { position, was, would, kind })
         })
+    }
+
+    fn kind_of(&self, was: &Observation<'_>, would: &Observation<'_>) -> DifferenceKind {
+        match (was.has_failed(), would.has_failed()) {
+            (true, false) if was.is_fixed_by(would) => DifferenceKind::FixedTrap,
+            (true, false) => DifferenceKind::NewSuccess,
+            (false, true) => DifferenceKind::NewFailure,
+            _ if self.only_adds_fields(was, would) => DifferenceKind::NewFields,
+            _ => DifferenceKind::Content,
+        }
     }
 
     fn only_adds_fields(&self, was: &Observation<'_>, would: &Observation<'_>) -> bool {
@@ -146,6 +213,15 @@ impl Comparison {
             _ => false,
         }
     }
+}
+
+/// Returns the operations of an entry with their positions, except for commands whose function was paused. No module
+/// has seen those.
+pub fn unpaused_operations(entry: &Entry) -> impl Iterator<Item = (u32, &Operation)> {
+    let follows_marker = move |position: u32| {
+        position > 0 && entry.operations[position as usize - 1] == Operation::RefuseAsPaused
+    };
+    (0..).zip(&entry.operations).filter(move |(position, _)| !follows_marker(*position))
 }
 
 /// Returns true for an *event*: an operation that runs a timer or hook of the module, and has no answer.
@@ -249,13 +325,39 @@ mod tests {
             comparison
                 .differences(&entry, &was, &applied(would))
                 .next()
-                .map(|found| found.is_extended)
+                .map(|found| found.kind == DifferenceKind::NewFields)
         };
         assert_eq!(is_extended(&[(2, "{}"), (1, "7"), (1, "8")]), None);
         assert_eq!(is_extended(&[(1, "7"), (1, "8"), (2, r#"{"new":1}"#)]), Some(true));
         assert_eq!(is_extended(&[(1, "7"), (1, "8"), (3, r#"{"new":1}"#)]), Some(false));
         assert_eq!(is_extended(&[(1, "8"), (1, "7"), (2, "{}")]), Some(false));
         assert_eq!(is_extended(&[(1, "7"), (1, "8")]), Some(false));
+    }
+
+    #[test]
+    fn only_a_success_fixes_a_trap() {
+        use DifferenceKind::{Content, FixedTrap, NewFailure, NewSuccess};
+        let responded = |response| OperationResult::Responded { index: 1, response };
+        let one = responded(Response::Success(vec![1]));
+        let two = responded(Response::Success(vec![2]));
+        let error = responded(Response::ApplicationError { code: 1, payload: Vec::new() });
+        let trap = responded(Response::Trapped(Trap::Panicked));
+        let hook_failed = Output::HookFailed(Response::Trapped(Trap::Panicked));
+        let module = ModuleHash([1; 32]);
+        let comparison = Comparison { replaced: module, new: module, added_fields: None };
+        for (was, outputs, would, expected) in [
+            (&trap, vec![], &one, FixedTrap),
+            (&trap, vec![], &error, Content),
+            (&error, vec![], &one, NewSuccess),
+            (&one, vec![], &trap, NewFailure),
+            (&one, vec![&hook_failed], &one, FixedTrap),
+            // A fixed hook must not hide a different answer.
+            (&one, vec![&hook_failed], &two, NewSuccess),
+        ] {
+            let was = Observation { result: Some(was), outputs };
+            let would = Observation { result: Some(would), outputs: Vec::new() };
+            assert_eq!(comparison.kind_of(&was, &would), expected, "{was:?} -> {would:?}");
+        }
     }
 
     #[test]
