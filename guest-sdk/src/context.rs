@@ -1,6 +1,7 @@
 //! The contexts that a module's functions get as their first argument. A query gets a [`ReadContext`], with the store
 //! and the time. A command gets a [`Context`], which can also write, draw random numbers, set timers and reach clients.
 
+pub(crate) mod carryover;
 mod handlers;
 
 use std::borrow::Cow;
@@ -20,6 +21,7 @@ use crate::store::atomic::Journal;
 use crate::store::declaration::{Declaration, assert_listed, assert_name_listed, is_listed};
 use crate::store::migration::Conversions;
 use crate::store::migration::bypass;
+use crate::store::migration::stored::Stored;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
 
@@ -265,6 +267,8 @@ pub struct Context<'a, M> {
     nested_handlers: u8,
     /// During a step of a migration: the progress of its *conversions*, which are calls such as `Map::migrate`.
     pub(crate) conversions: Option<Conversions>,
+    /// While the host asks for the *inputs* of a migration: the collections that it has converted so far.
+    pub(crate) inputs: Option<Vec<Stored>>,
     /// Set by every use of [`Context::store_mut`], to detect a migration that writes before its conversions.
     pub(crate) has_written: bool,
     /// Set while the module learns that another cluster has refused one of its messages. It may then send new messages
@@ -292,6 +296,7 @@ impl<'a, M: Module> Context<'a, M> {
             journal: None,
             nested_handlers: 0,
             conversions: None,
+            inputs: None,
             has_written: false,
             is_handling_refusal: false,
             key_hash: None,
@@ -321,6 +326,12 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn begin_migration(&mut self) {
         self.read.is_migrating = true;
         self.read.assert_listed = None;
+    }
+
+    pub(crate) fn note_input(&mut self, input: impl FnOnce() -> Stored) {
+        if let Some(inputs) = &mut self.inputs {
+            inputs.push(input());
+        }
     }
 
     /// Notes that the rest of this operation runs the handlers of messages.

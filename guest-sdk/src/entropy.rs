@@ -49,6 +49,13 @@ pub(crate) fn begin_call(export: Export, input: &[u8]) {
     SEED.set(seed.filter(|seed| *seed != [0; 16]));
 }
 
+/// Replaces the seed of the call, before its first draw.
+pub(crate) fn set_seed(seed: [u8; 16]) {
+    SEED.set(Some(seed));
+    // As in `begin_stream`, which cannot tell the first draw once the position is set.
+    discard_instance();
+}
+
 pub(crate) fn position() -> u64 {
     POSITION.get()
 }

@@ -168,6 +168,10 @@ fn change<M: Module>(
             cx.begin_migration();
             migration::migrate(cx, step, description)
         }
+        (Export::Migrate, Call::DescribeInputs { step }) => {
+            cx.begin_migration();
+            Ok(Returned::Response(migration::describe_inputs(cx, step)))
+        }
         (Export::MigrateDown, Call::Migrate { step, .. }) => {
             cx.begin_migration();
             migration::migrate_down(cx, step)

@@ -21,7 +21,7 @@ pub struct MigrationStep<'a> {
 pub enum MigrationProgress {
     /// The migration is complete.
     Done,
-    /// The migration needs another step. The next step receives this cursor, of at most 4096 bytes.
+    /// The migration needs another step. The next step receives this cursor, of at most 3900 bytes.
     ///
     /// Only the last step may send requests, set or cancel timers, and close sessions. These
     /// effects cannot be undone if a later step fails, so an earlier step with effects traps.

@@ -76,6 +76,10 @@ pub(crate) enum Call<'a> {
         /// Says which indexes were valid before the migration. Older nodes give none.
         description: Option<&'a [u8]>,
     },
+    /// List the collections that this migration converts, with their old types.
+    DescribeInputs {
+        step: MigrationStep<'a>,
+    },
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
         start: &'a [u8],
@@ -189,7 +193,7 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| Some((self.text()?, self.text()?))).collect()
     }
 
-    fn rest(&mut self) -> &'a [u8] {
+    pub(crate) fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }
 }
@@ -286,6 +290,11 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         24 => Call::Split(SplitCall::Adopt { payload: reader.rest() }),
         25 => Call::ListEntries { table: reader.bytes()?, rows: reader.rest() },
         26 => Call::SessionExistsUnchecked { capabilities: reader.capabilities()? },
+        27 => {
+            let (from, to) = (reader.u32()?, reader.u32()?);
+            let step = MigrationStep { from, to, number: 0, cursor: &[], argument: &[] };
+            Call::DescribeInputs { step }
+        }
         _ => Call::Unknown,
     };
     Some((header, call))

@@ -474,11 +474,12 @@ fn migration_arm(hook: &Hook, all: &[&Hook], current: u32, done: &TokenStream) -
         let is_down = hook.kind != "migrate";
         quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#older, #newer, #is_down)?;)
     });
-    if is_unit(&hook.result) {
-        quote!({ #refusal #check #call; #done })
-    } else {
-        quote!({ #refusal #check #call })
-    }
+    // The check of a deployment may run an older migration by itself, to see whether it has changed. That skips nothing.
+    let guards = match hook.migration.filter(|_| hook.kind == "migrate") {
+        Some(MigrationSpan { own, .. }) => quote!(if __step.to != #own { #refusal #check }),
+        None => quote!(#refusal #check),
+    };
+    if is_unit(&hook.result) { quote!({ #guards #call; #done }) } else { quote!({ #guards #call }) }
 }
 
 /// Returns the older state version of the first migration that the one with `span` would skip.

@@ -85,7 +85,7 @@ impl<M: Module> Context<'_, M> {
             session_hook: self.read.session_hook,
             assert_listed: self.read.assert_listed,
             is_listed: self.read.is_listed,
-            // Only a migration has these, and `conversions` below.
+            // Only a migration has these, and `conversions` and `inputs` below.
             is_migrating: false,
             unbuilt_indexes: Vec::new(),
             bypassed_indexes: None,
@@ -96,6 +96,7 @@ impl<M: Module> Context<'_, M> {
             journal,
             nested_handlers: self.nested_handlers + 1,
             conversions: None,
+            inputs: None,
             has_written: self.has_written,
             is_handling_refusal: self.is_handling_refusal,
             key_hash: self.key_hash,
@@ -120,6 +121,7 @@ impl<M: Module> Context<'_, M> {
             // A handler cannot change these.
             nested_handlers: _,
             conversions: _,
+            inputs: _,
             module: _,
         } = self;
         let ReadContext {

@@ -348,7 +348,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// Calls `each` for the next `limit` entries in order, but for at most 10 000 entries and about
     /// 1 MiB. It stops earlier once the step has done its share of work, so always return its result.
     /// `each` may change or remove the entry. If it inserts an entry with a larger key, a
-    /// later step visits that entry too.
+    /// later step visits that entry too. As with [`Map::migrate`], the result must not depend on where the steps end.
     ///
     /// The cursor in [`MigrationProgress::More`] is the last visited key, and the next step gets it back. To migrate
     /// several maps in steps, add a prefix to the cursor that says which map is next.
@@ -362,6 +362,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         limit: u32,
         mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
     ) -> Result<MigrationProgress> {
+        self.note_as_input(cx);
         // Visit the keys after the cursor, up to the end of the map. The cursor of the first step is empty.
         let start = match step.cursor {
             [] => {

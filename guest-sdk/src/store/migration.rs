@@ -12,6 +12,8 @@
 //! The author's function may also ask for further steps itself, by returning a cursor of its own. Pauses are hidden
 //! from the function: in both steps above, it sees the same step number and cursor (`author_step`, `author_cursor`).
 //!
+//! Nothing in memory outlasts a step. The host refuses a migration that relies on it (host/upgrade/src/step_lengths.rs).
+//!
 //! An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 
 pub(crate) mod activation;
@@ -27,6 +29,7 @@ pub(crate) mod stored_type;
 use quorate_layout::tables::split_version;
 
 use crate::codec::Codec;
+use crate::context::carryover::Carryover;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
@@ -36,6 +39,7 @@ use crate::state_versions::StateVersions;
 use crate::store::declaration::Declaration;
 use crate::store::migration::activation::PreviousIndexes;
 use crate::store::migration::budget::{visit, visit_prefix};
+use crate::store::migration::stored::Stored;
 use crate::store::table::leftovers::{delete_with_totals, first_key, prefix_of};
 use crate::store::table::removed_indexes::is_declared_index;
 use crate::store::table::table_background::still_converting;
@@ -48,6 +52,9 @@ const CURSOR_PREFIX: &[u8] = b"\0conversion\0";
 
 /// The response of a migration that leaves the data as it is, because the rows are upgraded when they are read.
 const UNCHANGED: &[u8] = b"unchanged";
+
+/// The kind of an input that the migration renames or deletes, so that the author's code sees none of its rows.
+const UNREAD: &str = "unread";
 
 /// The state that one step passes to the next, if the migration has conversions.
 struct SavedCursor {
@@ -113,6 +120,7 @@ pub(crate) struct Conversions {
     pub(super) rebuilt: Vec<&'static str>,
     /// Once this is set, all further conversions of the step do nothing, and return the same error.
     stop: Option<Stop>,
+    carryover: Carryover,
 }
 
 impl Conversions {
@@ -224,7 +232,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     ///
     /// Call this in [`Module::migrate`] or [`Module::migrate_down`], **before all other changes**, and
     /// return its error with `?`. A large map takes several steps, and each step calls your function
-    /// again. The code after the last conversion runs only once.
+    /// again. The code after the last conversion runs only once. A variable does not outlast a step, so a deployment
+    /// refuses a migration that passes a value from row to row in one. [`Map::migrate_each`] shows how to sum rows.
     ///
     /// ```
     /// # use quorate_guest::prelude::*;
@@ -307,6 +316,21 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// Calls `each` for all entries, in order. It can remove its entry, and write to other collections, for example to
     /// give the entries new keys. The rules of [`Map::migrate_with`] apply.
     ///
+    /// Keep a sum or a counter in the store, where it outlasts the step:
+    ///
+    /// ```
+    /// # use quorate_guest::prelude::*;
+    /// const ORDERS: Map<u64, u64> = Map::new("orders");
+    /// const TOTAL: Item<u64> = Item::new("total");
+    ///
+    /// fn migrate<M: Module>(cx: &mut Context<M>) -> Result<()> {
+    ///     ORDERS.migrate_each(cx, |cx, _, cents| {
+    ///         let total = TOTAL.get(cx)?.unwrap_or(0) + cents;
+    ///         TOTAL.set(cx, &total)
+    ///     })
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// As [`Map::try_migrate`].
     pub fn migrate_each<M: Module>(
@@ -315,6 +339,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
     ) -> Result<()> {
         let name = self.name();
+        self.note_as_input(cx);
         distrust_rebuilds(cx);
         run(cx, name, |cx, position| {
             self.require_readable(cx)?;
@@ -323,6 +348,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             })?;
             Ok(next.map(|next_key| Position { is_converted: false, next_key }))
         })
+    }
+
+    /// Tells [`describe_inputs`] that the migration visits the rows with the types of this handle.
+    pub(super) fn note_as_input<M: Module>(&self, cx: &mut Context<'_, M>) {
+        cx.note_input(|| Stored::new::<K, V, C>(self.name().0, "map").with_versions(self.versions));
     }
 
     /// Fails if [`Map::decode_in_migration`] would take rows of several versions for one type.
@@ -351,6 +381,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         C: Codec<W>,
     {
         let name = self.name();
+        cx.note_input(|| Stored::new::<K, W, C>(name.0, "map"));
         run(cx, name, |cx, position| {
             let mut from = position.next_key;
             if !position.is_converted {
@@ -420,6 +451,7 @@ impl<M: Module> Context<'_, M> {
         }
         let old = Name::new(old);
         let new = Name::new(new);
+        self.note_input(|| Stored::of_keys::<()>(old.0, UNREAD));
         require_one_version(self, old)?;
         if let Some(state) = &mut self.conversions {
             state.note_change::<M>(new);
@@ -453,6 +485,7 @@ impl<M: Module> Context<'_, M> {
     /// As [`Context::rename_collection`].
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
         let name = Name::new(name);
+        self.note_input(|| Stored::of_keys::<()>(name.0, UNREAD));
         run(self, name, |cx, position| {
             bypass::set_bypassed(cx, name.0, true);
             let next = delete_with_totals(cx, name.0, &position.next_key, |_| true)?;
@@ -535,7 +568,8 @@ fn run<M: Module>(
             // and would repeat that write. Fail even if one step is enough, so that small tests show the mistake.
             Err(misuse(format!("migrate {} before all other changes of the migration", name.0)))
         } else {
-            work(cx, std::mem::take(&mut state.position))
+            let position = std::mem::take(&mut state.position);
+            state.carryover.convert(cx, |cx| work(cx, position))
         };
         // The conversion's own writes must not count as changes by the author.
         cx.has_written = false;
@@ -571,6 +605,18 @@ pub(crate) fn migrate<M: Module>(
     progress.map(Returned::from)
 }
 
+/// Runs the first step of a migration, and lists the collections that it converts, with the types that it expects there
+/// (specified in host/upgrade/src/description.rs).
+pub(crate) fn describe_inputs<M: Module>(
+    cx: &mut Context<'_, M>,
+    step: MigrationStep<'_>,
+) -> Vec<u8> {
+    cx.inputs = Some(Vec::new());
+    // The data is empty, so the function may well fail after its conversions.
+    drop(migrate(cx, step, None));
+    stored::describe_list(&cx.inputs.take().unwrap_or_default())
+}
+
 /// Runs a step of the export `quorate_migrate_down`, which migrates the data back for a rollback. The upgrades are
 /// undone before the author's migration runs.
 pub(crate) fn migrate_down<M: Module>(
@@ -592,12 +638,14 @@ pub(crate) fn migrate_down<M: Module>(
 
 /// Runs one step of the migration, in which the author's function `migrate` is called once.
 ///
-/// `step` is from the host. Its cursor is a [`SavedCursor`] if conversions have left a state, and else the author's.
+/// `step` is from the host. Its cursor has a [`Carryover`], and then a [`SavedCursor`] if conversions have left a state,
+/// or else the author's cursor.
 fn migration_step<M: Module>(
     cx: &mut Context<'_, M>,
-    step: MigrationStep<'_>,
+    mut step: MigrationStep<'_>,
     migrate: &dyn Fn(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,
 ) -> Result<MigrationProgress> {
+    let carryover = Carryover::resume(cx, &mut step.cursor);
     let saved = SavedCursor::decode(step.cursor).unwrap_or_else(|| SavedCursor {
         finished: Vec::new(),
         position: Position::default(),
@@ -612,6 +660,7 @@ fn migration_step<M: Module>(
         called: Vec::new(),
         rebuilt: Vec::new(),
         stop: None,
+        carryover,
     });
     let result = migrate(cx, MigrationStep { number: author_step, cursor: &author_cursor, ..step });
     let mut state = cx.conversions.take().expect("a conversion puts the state back");
@@ -634,14 +683,18 @@ fn migration_step<M: Module>(
                 ));
             }
             // The function is called again with the same number and cursor.
-            Ok(MigrationProgress::More(next.encode()))
+            Ok(MigrationProgress::More(state.carryover.before(&next.encode())))
         }
         None => match result? {
             // The function asks for another step itself. That step must skip the finished conversions.
-            MigrationProgress::More(cursor) if !next.finished.is_empty() => {
-                next.author_step += 1;
-                next.author_cursor = cursor;
-                Ok(MigrationProgress::More(next.encode()))
+            MigrationProgress::More(mut cursor) => {
+                if !next.finished.is_empty() {
+                    next.author_step += 1;
+                    next.author_cursor = cursor;
+                    cursor = next.encode();
+                }
+                state.carryover.end_function(cx);
+                Ok(MigrationProgress::More(state.carryover.before(&cursor)))
             }
             // The preparation need not rebuild the same indexes again. But the author's own writes may have bypassed
             // them, and after a rollback, the indexes of a different module count.
@@ -651,8 +704,7 @@ fn migration_step<M: Module>(
                 note_rebuilds(cx, &state.rebuilt)?;
                 Ok(MigrationProgress::Done)
             }
-            // The function has ended, or there are no conversions to remember.
-            progress => Ok(progress),
+            MigrationProgress::Done => Ok(MigrationProgress::Done),
         },
     }
 }

@@ -1,5 +1,6 @@
-//! The check of a deployment objects to a new or changed migration or `init` that will never run.
+//! The check of a deployment objects to a new or changed migration, row upgrade or `init` that will never run.
 
+use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
@@ -103,4 +104,119 @@ fn init_whose_work_a_migration_does_has_no_objection() {
     }
 
     assert_eq!(refusal::<First, Both>(), "");
+}
+
+#[derive(Serialize, Deserialize)]
+struct Order {
+    country: String,
+    price: u64,
+    fee: u64,
+}
+
+/// An order with a new field, and one that is renamed only in the code.
+#[derive(Serialize, Deserialize)]
+struct TaggedOrder {
+    #[serde(rename = "country")]
+    region: String,
+    price: u64,
+    fee: u64,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+/// Defines a module `Upgrading` that converts an [`Order`] by a row upgrade, and `Migrating` that does so by a migration.
+macro_rules! converting {
+    ($name:ident, $row:ty, |$old:ident| $new:expr) => {
+        mod $name {
+            use super::*;
+
+            const UPGRADE: Upgrade<Order, $row> = Upgrade::new(2, |$old: Order| $new);
+            const UPGRADED: Table<u32, $row> = Table::new("orders", &[]).upgrades(&[&UPGRADE]);
+            const MIGRATED: Table<u32, $row> = Table::new("orders", &[]);
+
+            pub(super) struct Upgrading;
+
+            #[module(name = "shop", state_version = 2, collections(UPGRADED))]
+            impl Upgrading {
+                #[init]
+                fn init(cx: &mut Context<Self>) -> Result<()> {
+                    UPGRADED.insert(cx, &7, &Json::decode(ORDER).unwrap())
+                }
+            }
+
+            pub(super) struct Migrating;
+
+            #[module(name = "shop", state_version = 2, collections(MIGRATED))]
+            impl Migrating {
+                #[init]
+                fn init(cx: &mut Context<Self>) -> Result<()> {
+                    MIGRATED.insert(cx, &7, &Json::decode(ORDER).unwrap())
+                }
+
+                #[migrate(from = 1)]
+                fn up(cx: &mut Context<Self>) -> Result<()> {
+                    MIGRATED.migrate(cx, |$old: Order| $new)
+                }
+            }
+        }
+    };
+}
+
+const ORDER: &[u8] = br#"{"country":"DE","price":5000,"fee":2}"#;
+
+converting!(price, Order, |old| Order { price: 100 * old.price, ..old });
+converting!(fee_too, Order, |old| Order { price: 100 * old.price, fee: 100 * old.fee, ..old });
+converting!(german_fee, Order, |old| Order {
+    price: 100 * old.price,
+    fee: if old.country == "DE" { 0 } else { old.fee },
+    ..old
+});
+converting!(tagged, TaggedOrder, |old| TaggedOrder {
+    region: old.country,
+    price: old.price * 10 * 10,
+    fee: old.fee,
+    tags: Vec::new(),
+});
+
+#[test]
+fn row_upgrade_with_other_results_has_the_objection_of_a_migration() {
+    let expected = "unrun-migration-1: the row upgrade of orders to state version 2 has changed, but will not run";
+    assert!(refusal::<price::Upgrading, fee_too::Upgrading>().starts_with(expected));
+    let expected =
+        "unrun-migration-1: the migration from state version 1 has changed, but will not run";
+    assert!(refusal::<price::Migrating, fee_too::Migrating>().starts_with(expected));
+}
+
+#[test]
+fn change_that_concerns_only_a_stored_value_is_found() {
+    assert!(refusal::<price::Upgrading, german_fee::Upgrading>().contains("has changed"));
+    assert!(refusal::<price::Migrating, german_fee::Migrating>().contains("has changed"));
+}
+
+#[test]
+fn new_field_rename_and_other_code_with_equal_results_have_no_objection() {
+    assert_eq!(refusal::<price::Upgrading, tagged::Upgrading>(), "");
+    assert_eq!(refusal::<price::Migrating, tagged::Migrating>(), "");
+}
+
+#[test]
+fn migration_that_a_later_one_follows_is_still_compared_by_its_results() {
+    const ORDERS: Table<u32, Order> = Table::new("orders", &[]);
+
+    struct Third;
+
+    #[module(name = "shop", state_version = 3, collections(ORDERS))]
+    impl Third {
+        #[migrate(from = 1)]
+        fn to_cents(cx: &mut Context<Self>) -> Result<()> {
+            ORDERS.migrate(cx, |old: Order| Order { price: old.price * 100, ..old })
+        }
+
+        #[migrate(from = 2)]
+        fn keep(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    assert_eq!(refusal::<price::Migrating, Third>(), "");
 }

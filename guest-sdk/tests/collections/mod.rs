@@ -27,6 +27,7 @@ mod schedules;
 mod search;
 mod sessions;
 mod split_tables;
+mod step_lengths;
 mod steps;
 mod tables;
 mod totals;

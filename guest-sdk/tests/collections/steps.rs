@@ -13,8 +13,7 @@ const LENGTH: usize = 100_000;
 const LENGTHS: Map<u32, usize> = Map::new("rows");
 const EXPAND: Upgrade<usize, String> = Upgrade::new(2, |length| "x".repeat(length));
 const TEXTS: Table<u32, String> = Table::new("rows", &[]).upgrades(&[&EXPAND]);
-/// Has the number of the step that has visited each row.
-const VISITED: Map<u32, (u32, String)> = Map::new("visited");
+const VISITED: Map<u32, String> = Map::new("visited");
 
 struct Tiny;
 
@@ -38,13 +37,9 @@ impl Migrated {
     #[migrate(from = 1)]
     fn visit(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
         LENGTHS.migrate_step(cx, step, 1000, |cx, id, length| {
-            VISITED.insert(cx, &id, &(step.number, "x".repeat(length)))
+            log!(cx, Level::Info, "{}", step.number);
+            VISITED.insert(cx, &id, &"x".repeat(length))
         })
-    }
-
-    #[query]
-    fn steps(cx: &ReadContext) -> Result<Vec<u32>> {
-        VISITED.iter(cx).map(|entry| entry.map(|(_, (step, _))| step)).collect()
     }
 }
 
@@ -69,6 +64,7 @@ fn background_step_ends_by_its_writes() {
 
 #[test]
 fn step_of_an_author_ends_by_its_writes_before_its_limit() {
-    let mut sim = filled().upgrade_to::<Migrated>(b"").unwrap();
-    assert_eq!(sim.steps(), Ok((0..ROWS).map(|id| id / 3).collect()));
+    let sim = filled().upgrade_to::<Migrated>(b"").unwrap();
+    let steps: Vec<u32> = sim.logged().iter().map(|(_, step)| step.parse().unwrap()).collect();
+    assert_eq!(steps, Vec::from_iter((0..ROWS).map(|id| id / 3)));
 }

@@ -9,8 +9,8 @@
 // In doubt, there is no fingerprint. The library is trusted not to change its objects. All other functions may reach
 // only constants (constants.mjs).
 //
-// A migration gets an *outline* instead. That hash covers only the author's functions, so it stays the same if the
-// library or the type of a collection changes. It proves nothing, and serves only for a warning.
+// A migration or a row upgrade gets an *outline*. That hash covers only the author's functions, so it stays the same if the
+// library or the type of a collection changes. It proves nothing (host/upgrade/src/unrun.rs has its use).
 
 import { createHash } from "node:crypto";
 import { BUILT_INS, Constants, names } from "./constants.mjs";

@@ -27,6 +27,7 @@ import {
   readDescription,
 } from "./store/migration/activation.ts";
 import { checkData, errorOfCheck, listEntries } from "./store/migration/check.ts";
+import { describeInputs } from "./store/migration/inputs.ts";
 import { describeTypes, rewriteValues, showKey } from "./store/migration/stored.ts";
 import { runStep } from "./store/migration.ts";
 import * as sessions from "./store/session-hooks.ts";
@@ -75,6 +76,8 @@ const Tag = {
   listEntries: 25,
   /** Follows a `sessionExists` that has trapped. */
   sessionExistsUnchecked: 26,
+  /** List the collections that a migration converts, with their old types. */
+  describeInputs: 27,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -224,9 +227,11 @@ function migration(cx: Context, direction: "up" | "down", versions: StateVersion
     const cursor = tag === Tag.migrationStep ? readCursor(input) : undefined;
     // Versions that differ only by upgrades of rows need no migration (state-versions.ts).
     if (direction === "up" && versions.upgradesFrom.includes(from)) return `\0${UNCHANGED}`;
-    const migrate = direction === "up" ? versions.migrationFrom(from) : versions.migrationDownTo(to);
+    const migrate = direction === "up" ? versions.migrationFrom(from, to) : versions.migrationDownTo(to);
     const previous = host.flags() & FLAG_DESCRIPTION ? readDescription(input.bytes()) : undefined;
-    const nextCursor = runStep(cx, migrate, { from, to, argument: input.argument() }, previous, cursor);
+    const run = () => runStep(cx, migrate, { from, to, argument: input.argument() }, previous, cursor);
+    if (tag === Tag.describeInputs) return `\0${describeInputs(run)}`;
+    const nextCursor = run();
     return nextCursor === undefined ? "\0" : `\x02${nextCursor}`;
   });
 }

@@ -141,6 +141,11 @@ interface QuorateHost {
   advanceTime(): void;
   /** The index of the log entry. */
   index(): number;
+  /**
+   * Returns the *origin* of the call: its time, its log index and the state of its random generator, in 8, 8 and 16
+   * bytes. Replaces these with `origin`, if there is one.
+   */
+  swapOrigin(origin?: QuorateBytes): QuorateBytes;
   /** The position of the operation in its log entry. */
   position(): number;
   /** The lower 32 bits of the header's flags. The lowest bit is set while a split has frozen the cluster. */

@@ -85,8 +85,15 @@ export class StateVersions {
     return [...this.#down.keys(), ...this.#goesBackTo];
   }
 
-  migrationFrom(version: number): Migration {
-    return this.#find(this.#up, "from", version);
+  /** The state versions from and to which the author has written a migration. */
+  get ofMigrations(): { from: number[]; to: number[] } {
+    return { from: [...this.#up.keys()], to: [...this.#down.keys()] };
+  }
+
+  migrationFrom(from: number, to: number): Migration {
+    // The check of a deployment may run an older migration by itself, to see whether it has changed. That skips nothing.
+    const declared = this.#up.get(from);
+    return declared?.newerEnd === to ? declared.migrate : this.#find(this.#up, "from", from);
   }
 
   /** Returns the migration for a rollback. It undoes the upgrades before the author's migration runs. */

@@ -31,7 +31,7 @@ pub mod tag {
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
     /// Asks the active module which indexes it maintains. The next module gets the answer when it prepares the data.
     pub const DESCRIBE: u8 = 15;
-    // The tags 16 to 20 are in the crate `host/upgrade`, which sends them.
+    // The tags 16 to 20 and 27 are in the crate `host/upgrade`, which sends them.
     /// An operator's [correction](crate::correction).
     pub const CORRECTION: u8 = 21;
     /// Asks if the module's data can be [split](crate::split) into two halves, and which keys neither half needs.
@@ -51,6 +51,20 @@ pub fn split(input: &[u8]) -> Option<(u8, &[u8])> {
     // The header ends with the tag and eight bytes of flags.
     let ([.., tag, _, _, _, _, _, _, _, _], body) = input.split_first_chunk::<HEADER_BYTES>()?;
     Some((*tag, body))
+}
+
+/// Returns the tag for a step of a migration, and its fields up to the description and the argument. Only the steps
+/// after the first get their number and a cursor.
+pub fn migration_body(from: u32, to: u32, number: u32, cursor: &[u8]) -> (u8, Vec<u8>) {
+    let mut body = [from, to].map(u32::to_le_bytes).concat();
+    if number == 0 {
+        return (tag::MIGRATE, body);
+    }
+    body.extend_from_slice(&number.to_le_bytes());
+    // A cursor is at most 4 KiB.
+    body.extend_from_slice(&(cursor.len() as u32).to_le_bytes());
+    body.extend_from_slice(cursor);
+    (tag::MIGRATE_STEP, body)
 }
 
 /// Sets bit 1 of the flags, which says that the call is a [step](crate::step).

@@ -503,4 +503,4 @@ impl NotActivated {
 }
 
 /// Number of characters of a module's own error that [`NotActivated::explain`] shows.
-const EXPLAINED_CHARS_MAX: usize = 200;
+const EXPLAINED_CHARS_MAX: usize = 500;

@@ -50,6 +50,10 @@
 //! Tag 18 shows a key as text. Its input is `position u32 | key`, where the key lacks the prefix that all rows of the
 //! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
 //! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.
+//!
+//! Tag 27 goes to `quorate_migrate`, with the input `from u32 | to u32`, and may write. The module runs the first step of
+//! a `repeatable` migration, and returns its *inputs*: a JSON array of the collections that it converts, with the types
+//! that it expects there. A collection that it only renames or deletes has the kind `unread`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -89,6 +93,17 @@ pub(crate) struct Description {
     /// The migrations that lead up to a state version. Libraries before release 0.1.6 leave them out, and so does a
     /// module in Rust without `#[module]`.
     pub(crate) migrations: Option<Vec<DeclaredMigration>>,
+    /// Libraries before release 0.3.0 leave this out.
+    #[serde(default)]
+    pub(crate) repeatable: RepeatableMigrations,
+}
+
+/// The state versions from and to which the author has written a migration, such as `{"from":[1],"to":[]}`. The module
+/// promises that the time and the random numbers of all steps depend only on the header of the first one.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct RepeatableMigrations {
+    pub(crate) from: Vec<u32>,
+    pub(crate) to: Vec<u32>,
 }
 
 /// For example `{"from":1,"to":2,"fingerprint":"3f2a"}`.
@@ -150,7 +165,7 @@ pub(crate) struct Collection {
     version: Option<u32>,
     /// The conversions of older rows, such as `[{"version":2,"old":TYPE}]`.
     #[serde(default)]
-    upgrades: Vec<RowUpgrade>,
+    pub(crate) upgrades: Vec<RowUpgrade>,
 }
 
 /// A function of the module that converts older rows to `version`.
@@ -158,7 +173,9 @@ pub(crate) struct Collection {
 pub(crate) struct RowUpgrade {
     pub(crate) version: u32,
     /// The type of the rows that it reads.
-    old: Type,
+    pub(crate) old: Type,
+    /// As for a [`DeclaredMigration`]. Only the library for TypeScript gives one, from release 0.3.0 on.
+    pub(crate) fingerprint: Option<String>,
 }
 
 impl Description {

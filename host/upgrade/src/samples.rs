@@ -41,7 +41,8 @@ pub(crate) fn row(
 ) -> Result<Option<Entry>, Fault> {
     let Side { module, collection } = side;
     let has_plain_rows = collection.is_json() && matches!(collection.kind.as_str(), "map" | "item");
-    let Some(key) = collection.key.as_deref().and_then(key).filter(|_| has_plain_rows) else {
+    let key_types = collection.key.as_deref().filter(|_| has_plain_rows);
+    let Some(key) = key_types.and_then(|types| key(types, 1)) else {
         return Ok(None);
     };
     if module.show_key(collection, &key)?.is_none() {
@@ -53,16 +54,19 @@ pub(crate) fn row(
     Ok(stored.map(|stored| ([collection.rows_prefix(), key].concat(), stored.into())))
 }
 
-/// Encodes a key with parts of these types (protocol/layout/src/key.rs).
-fn key(types: &[String]) -> Option<Vec<u8>> {
+/// Encodes a key with parts of these types (protocol/layout/src/key.rs). `number` is from 1 to 26.
+pub(crate) fn key(types: &[String], number: u8) -> Option<Vec<u8>> {
     let mut key = Vec::new();
     for name in types {
         let (bytes, is_signed) = match name.as_str() {
             "string" | "bytes" => {
-                encode_bytes(b"a", &mut key);
+                encode_bytes(&[b'a' + number - 1], &mut key);
                 continue;
             }
-            "bool" => (1, false),
+            "bool" => {
+                key.push(number % 2);
+                continue;
+            }
             "uuid" => (16, false),
             "timestamp" => (8, false),
             "date" => (4, true),
@@ -73,7 +77,7 @@ fn key(types: &[String]) -> Option<Vec<u8>> {
             },
         };
         let mut part = vec![0; bytes];
-        *part.last_mut()? = 1;
+        *part.last_mut()? = number;
         if is_signed {
             flip_sign(&mut part);
         }

@@ -1,7 +1,10 @@
-//! Finds the code of a new module that will not run: a migration for a state version that the data has passed or
-//! skips, and an `init` that does more than the one which has run.
+//! Finds the code of a new module that will not run: a migration or a row upgrade for a state version that the data has
+//! passed, a migration that it skips, and an `init` that does more than the one which has run.
 
-use std::collections::BTreeSet;
+mod old_rows;
+mod results;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::context::Effect;
@@ -13,12 +16,17 @@ use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::{query, stored_modules};
 use quorate_layout::key::collection_in;
 
+use self::results::Results;
 use crate::check::Check;
-use crate::description::{DeclaredMigration, Description, Namespace};
+use crate::description::{DeclaredMigration, Namespace, RowUpgrade};
 use crate::objection::{Objection, ObjectionKind};
-use crate::version::{Version, WritingCall};
+use crate::version::{Side, Version, WritingCall};
 
-/// Returns an objection for each migration of `new` that its activation leaves out. Needs no data. Blocks.
+const IS_NEW: &str = "is new";
+const HAS_CHANGED: &str = "has changed";
+
+/// Returns an objection for each state version whose conversions in `new` its activation leaves out. Reads only a few
+/// rows. Blocks.
 pub fn unrun_migrations(
     state: &dyn StateView,
     modules: &dyn Modules,
@@ -26,22 +34,24 @@ pub fn unrun_migrations(
     manifest: &Manifest,
 ) -> Result<Vec<Objection>, Fault> {
     let Some(active) = query::active_module(state)? else { return Ok(Vec::new()) };
-    if manifest.migrates_from.is_empty() && active.manifest.migrates_down_to.is_empty() {
+    let has_migrations =
+        !manifest.migrates_from.is_empty() || !active.manifest.migrates_down_to.is_empty();
+    if !has_migrations && manifest.state_version == 1 {
         return Ok(Vec::new());
     }
-    let old = Version::load(state, modules, active.hash)?.description;
+    let old = Version::load(state, modules, active.hash)?;
     let is_returning = was_active(state, new)?;
-    let new = Version::load(state, modules, new)?.description;
+    let new = Version::load(state, modules, new)?;
 
     let mut objections = Vec::new();
     // A module that was active before has the migrations of its own time.
     if !is_returning {
-        objections.extend(late(&active.manifest, &old, &new));
+        objections.extend(late(state, &active.manifest, &old, &new)?);
     }
     // A migration up is code of the new module, and a migration down is code of the old one.
     let goes_up = manifest.migrates_from.contains(&active.manifest.state_version);
     let migrator = if goes_up { &new } else { &old };
-    if !migrator.refuses_jumps {
+    if !migrator.description.refuses_jumps {
         let migratable =
             if goes_up { &manifest.migrates_from } else { &active.manifest.migrates_down_to };
         objections.extend(skipped(
@@ -61,37 +71,104 @@ fn of_migration(version: u32, text: String, remedy: &str) -> Objection {
     Objection::new(ObjectionKind::Unrun, format!("unrun-migration-{version}"), text, remedy)
 }
 
-/// Finds the migrations that lead to a state version which the data has already, and that are new or have changed.
+/// Finds the migrations and row upgrades that lead to a state version which the data has already, and that are new or
+/// have changed. Those from the same version share an objection.
 ///
 /// For example, two branches each add a migration from version 1 to 2. The first is deployed, and the merge puts both
 /// steps into one function. The second step then never runs.
-fn late(active: &Manifest, old: &Description, new: &Description) -> Vec<Objection> {
+fn late(
+    state: &dyn StateView,
+    active: &Manifest,
+    old: &Version<'_>,
+    new: &Version<'_>,
+) -> Result<Vec<Objection>, Fault> {
     let reached = active.state_version;
-    let past = new.migrations.iter().flatten().filter(|migration| migration.to <= reached);
-    let objection = |migration: &DeclaredMigration| {
-        let from = migration.from;
-        let novelty = novelty(migration, active, old)?;
-        let text = format!(
-            "the migration from state version {from} {novelty}, but will not run, because the data has version {reached} already"
-        );
-        Some(of_migration(from, text, "give new steps a new state version"))
+    let mut findings = BTreeMap::<u32, Vec<String>>::new();
+    for migration in new.description.migrations.iter().flatten() {
+        if migration.to <= reached
+            && let Some(novelty) = novelty_of_migration(state, active, old, new, migration)?
+        {
+            let from = migration.from;
+            let finding = format!("the migration from state version {from} {novelty}");
+            findings.entry(from).or_default().push(finding);
+        }
+    }
+    for collection in &new.description.collections {
+        let name = &collection.name;
+        let Some(namesake) = old.description.find(name, collection.namespace()) else { continue };
+        if collection.fingerprint.is_some() && collection.fingerprint == namesake.fingerprint {
+            continue;
+        }
+        let old = Side { module: old, collection: namesake };
+        let new = Side { module: new, collection };
+        // A changed upgrade also changes the rows that have come through earlier ones, so only the last one is named.
+        for upgrade in collection.upgrades.iter().rev() {
+            let version = upgrade.version;
+            if version <= namesake.version()
+                && let Some(novelty) = novelty_of_upgrade(state, old, new, upgrade)?
+            {
+                let finding =
+                    format!("the row upgrade of {name} to state version {version} {novelty}");
+                findings.entry(version.saturating_sub(1)).or_default().push(finding);
+                break;
+            }
+        }
+    }
+    let objection = |(from, findings): (u32, Vec<String>)| {
+        let findings = findings.join(", and ");
+        let text =
+            format!("{findings}, but will not run, because the data has version {reached} already");
+        of_migration(from, text, "give new steps a new state version")
     };
-    past.filter_map(objection).collect()
+    Ok(findings.into_iter().map(objection).collect())
 }
 
 /// Returns `None` if the active module has the same migration, or may have it.
-fn novelty(new: &DeclaredMigration, active: &Manifest, old: &Description) -> Option<&'static str> {
-    let Some(migrations) = &old.migrations else {
+fn novelty_of_migration(
+    state: &dyn StateView,
+    active: &Manifest,
+    old: &Version<'_>,
+    new: &Version<'_>,
+    migration: &DeclaredMigration,
+) -> Result<Option<&'static str>, Fault> {
+    let from = migration.from;
+    let Some(migrations) = &old.description.migrations else {
         // The manifest also lists the versions that need only upgrades of rows.
-        let is_upgraded = old.upgrades_from.is_some_and(|oldest| oldest <= new.from);
-        let is_known = active.migrates_from.contains(&new.from) && !is_upgraded;
-        return if is_known { None } else { Some("is new") };
+        let is_upgraded = old.description.upgrades_from.is_some_and(|oldest| oldest <= from);
+        let is_known = active.migrates_from.contains(&from) && !is_upgraded;
+        return Ok(if is_known { None } else { Some(IS_NEW) });
     };
-    let Some(earlier) = migrations.iter().find(|earlier| earlier.from == new.from) else {
-        return Some("is new");
+    let Some(earlier) = migrations.iter().find(|earlier| earlier.from == from) else {
+        return Ok(Some(IS_NEW));
     };
-    let (earlier, later) = earlier.fingerprint.as_ref().zip(new.fingerprint.as_ref())?;
-    if earlier == later { None } else { Some("has changed") }
+    let has_changed = differ(earlier.fingerprint.as_ref(), migration.fingerprint.as_ref())
+        && results::of_migration(state, old, new, migration)? != Results::Equal;
+    Ok(if has_changed { Some(HAS_CHANGED) } else { None })
+}
+
+/// Returns `None` if the active module has the same upgrade, or may have it.
+fn novelty_of_upgrade(
+    state: &dyn StateView,
+    old: Side<'_>,
+    new: Side<'_>,
+    upgrade: &RowUpgrade,
+) -> Result<Option<&'static str>, Fault> {
+    let mut upgrades = old.collection.upgrades.iter();
+    let Some(earlier) = upgrades.find(|earlier| earlier.version == upgrade.version) else {
+        return Ok(Some(IS_NEW));
+    };
+    // The results go first, because most upgrades have no fingerprint.
+    let has_changed = match results::of_upgrade(state, (old, earlier), (new, upgrade))? {
+        Results::Equal => false,
+        Results::Different => true,
+        Results::Unknown => differ(earlier.fingerprint.as_ref(), upgrade.fingerprint.as_ref()),
+    };
+    Ok(if has_changed { Some(HAS_CHANGED) } else { None })
+}
+
+/// Returns true if both fingerprints are known, and differ.
+fn differ(earlier: Option<&String>, later: Option<&String>) -> bool {
+    earlier.zip(later).is_some_and(|(earlier, later)| earlier != later)
 }
 
 /// Finds the state versions with a migration of their own, over which the activation jumps.

@@ -10,11 +10,11 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::ModuleHash;
 use quorate_core::overlay::Writes;
 use quorate_core::records::NotActivated;
-use quorate_core::state::{StateView, Value};
+use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::{query, stored_modules};
 use quorate_upgrade::{
-    Activation, Check, Findings, Objection, Rebuild, Scope, Supervisor, TrialState, Unreadable,
-    WrittenCollections, unrun_migrations,
+    Activation, Check, Findings, Objection, Rebuild, Scope, StepLengths, Supervisor, TrialState,
+    Unreadable, WrittenCollections, unrun_migrations,
 };
 
 use super::SimMachine;
@@ -26,6 +26,12 @@ use crate::notes::Note;
 struct StateCopy {
     state: RefCell<Arc<InMemoryState>>,
     written: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+impl StateCopy {
+    fn of(state: &Arc<InMemoryState>) -> Self {
+        Self { state: RefCell::new(Arc::clone(state)), written: RefCell::default() }
+    }
 }
 
 impl TrialState for StateCopy {
@@ -60,8 +66,7 @@ impl SimMachine {
         self.upgrade_warnings.clear();
         let before: Arc<dyn StateView> = self.state.clone();
         let first_try = Rebuild::NONE.describe(activation.clone(), &before, &*self.library)?;
-        let copy =
-            StateCopy { state: RefCell::new(Arc::clone(&self.state)), written: RefCell::default() };
+        let copy = StateCopy::of(&self.state);
         self.library.take_notes();
         let mut trial = Activation::new(&copy, first_try)?;
         while trial.step(&*self.library, self.entry_seed(self.index + 1))?
@@ -72,6 +77,19 @@ impl SimMachine {
         }
         let written_keys = copy.written.take();
         let manifest = query::load_module(&*before, &*self.library, new)?;
+        let step_lengths = StepLengths {
+            modules: &*self.library,
+            new,
+            manifest: &manifest,
+            argument,
+            before: &*before,
+            trial_steps: trial.steps,
+            goes_on: Arc::new(|| true),
+        };
+        let needs_no_room = |_: &StateCopy| Ok::<_, Fault>(());
+        if let Some(why) = step_lengths.compare(|| StateCopy::of(&self.state), needs_no_room)? {
+            return Err(not_activated(why, "the migration", None));
+        }
         let check = Check {
             modules: &*self.library,
             new,

@@ -13,7 +13,7 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     Export, Manifest, ModuleHash, ModuleRejection, ModuleReturn, Modules as _, Trap,
 };
-use quorate_core::module_input::{CallHeader, tag};
+use quorate_core::module_input::{CallHeader, migration_body};
 use quorate_core::query;
 use quorate_core::records::NotActivated;
 use quorate_core::result::{OperationResult, Response};
@@ -288,15 +288,12 @@ impl SimMachine {
             ..CallHeader::default()
         };
         let fuel = self.limits.module.fuel_per_command;
-        let versions = [from, to].map(u32::to_le_bytes).concat();
-        let mut kind = tag::MIGRATE;
-        // From the second step on, the input also has the number of steps so far, and the *cursor*: the bytes with
-        // which the previous step has said where to continue.
-        let mut step_fields = Vec::new();
-        for number in 1_u32..=MIGRATION_STEPS_MAX {
-            let input = header.input(kind, |input| {
-                input.extend_from_slice(&versions);
-                input.extend_from_slice(&step_fields);
+        // The bytes with which the previous step has said where to continue.
+        let mut cursor = Vec::new();
+        for number in 0..MIGRATION_STEPS_MAX {
+            let (tag, body) = migration_body(from, to, number, &cursor);
+            let input = header.input(tag, |input| {
+                input.extend_from_slice(&body);
                 input.extend_from_slice(argument);
             });
             let mut call =
@@ -308,7 +305,7 @@ impl SimMachine {
                 return Ok(Err(failure));
             }
             // The migration is complete unless it asks for another step.
-            let Ok(ModuleReturn::NextStep(cursor)) = call.outcome else {
+            let Ok(ModuleReturn::NextStep(next)) = call.outcome else {
                 return Ok(Ok(()));
             };
             // In the state, each key of the module begins with the byte `MODULE_DATA`.
@@ -316,10 +313,7 @@ impl SimMachine {
                 |(key, value): (Vec<u8>, _)| ([&[MODULE_DATA][..], &key].concat(), value);
             let writes = call.writes.into_iter().map(with_prefix);
             Arc::make_mut(&mut self.state).write(writes);
-            kind = tag::MIGRATE_STEP;
-            // The cast loses nothing, because a cursor has at most 4 KiB.
-            let length = cursor.len() as u32;
-            step_fields = [&number.to_le_bytes()[..], &length.to_le_bytes(), &cursor].concat();
+            cursor = next;
         }
         // As on a node, a migration with too many steps fails as if it was out of fuel.
         Ok(Err(Failure::of_trap(Trap::OutOfFuel, None)))

@@ -11,6 +11,7 @@ use crate::module::Module;
 use crate::split::forwards;
 use crate::store::atomic::Writes;
 use crate::store::cursor::{Bounds, past};
+use crate::store::migration::stored::Stored;
 use crate::store::migration::{moved_key, require_one_version};
 use crate::store::{Item, Key, Map, Name};
 
@@ -88,6 +89,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         mut convert: impl FnMut(&K, W) -> Result<V>,
     ) -> Result<Piece> {
         let name = self.name();
+        cx.note_input(|| Stored::new::<K, W, D>(name.0, "map"));
         let mut bounds = Bounds::all(name);
         // `from` is the last key of the previous piece.
         if !from.is_empty() {
@@ -180,6 +182,7 @@ impl<V, C: Codec<V>> Item<V, C> {
         cx: &mut Context<'_, M>,
         convert: impl FnOnce(W) -> Result<V>,
     ) -> Result<()> {
+        cx.note_input(|| Stored::new::<(), W, D>(self.name().0, "item"));
         let old = Item::<W, D>::declared(self.declaration);
         match old.get(cx)? {
             Some(value) => self.set(cx, &convert(value)?),

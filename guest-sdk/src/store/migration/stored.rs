@@ -283,10 +283,17 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     // The oldest state version whose data needs no migration, but only upgrades of single rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     let migrations = M::__MIGRATION_LIST;
+    let repeatable = format!(r#"{{"from":{:?},"to":{:?}}}"#, M::MIGRATES_FROM, M::MIGRATES_DOWN_TO);
     format!(
-        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"called-by-id":[{called_by_id}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from},"migrations":{migrations}}}"#
+        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"called-by-id":[{called_by_id}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from},"migrations":{migrations},"repeatable":{repeatable}}}"#
     )
     .into_bytes()
+}
+
+/// Returns a JSON array that describes these collections.
+pub(super) fn describe_list(list: &[Stored]) -> Vec<u8> {
+    let collections: Vec<_> = list.iter().map(|stored| stored.describe(false)).collect();
+    format!("[{}]", collections.join(",")).into_bytes()
 }
 
 /// Decodes and encodes values of the collection at `position` in the list of [`describe`]. The response

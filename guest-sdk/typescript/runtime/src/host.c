@@ -63,6 +63,24 @@ HOST_FUNCTION(advance_time) {
     return JS_UNDEFINED;
 }
 
+HOST_FUNCTION(swap_origin) {
+    Header *own = (Header *)header();
+    uint64_t old[] = {own->time_us, own->index, call.random[0], call.random[1]};
+    if (JS_IsUndefined(arguments[0])) return new_bytes(ctx, old, sizeof(old));
+    JSString *bytes = to_bytes(ctx, arguments[0]);
+    if (!bytes) return JS_EXCEPTION;
+    uint64_t next[4];
+    bool is_valid = bytes->len == sizeof(next);
+    if (is_valid) memcpy(next, str8(bytes), sizeof(next));
+    release(ctx, bytes);
+    if (!is_valid) return JS_ThrowRangeError(ctx, "an origin has 32 bytes");
+    own->time_us = next[0];
+    own->index = next[1];
+    call.random[0] = next[2];
+    call.random[1] = next[3];
+    return new_bytes(ctx, old, sizeof(old));
+}
+
 HOST_FUNCTION(position) { return js_uint32(header()->position); }
 HOST_FUNCTION(flags) { return js_uint32((uint32_t)header()->flags); }
 
@@ -458,6 +476,7 @@ static const HostFunction host_functions[] = {
     {"time", host_time, 0},
     {"advanceTime", host_advance_time, 0},
     {"index", host_index, 0},
+    {"swapOrigin", host_swap_origin, 1},
     {"position", host_position, 0},
     {"flags", host_flags, 0},
     {"session", host_session, 0},

@@ -8,6 +8,7 @@ import { nothing } from "../types/scalars.ts";
 import type { AnyType } from "../types/type.ts";
 import { declareCollection, keysOf, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
+import { noteInput } from "./migration/inputs.ts";
 import { declareStored } from "./migration/stored.ts";
 import { convert, rename } from "./migration.ts";
 import { put, remove } from "./store.ts";
@@ -49,6 +50,7 @@ export class Item<V> {
 
   /** In a migration: converts the value that another version stored with the type `old`. */
   migrate<W>(cx: Context, old: AnyType<W>, toNew: (old: W) => V): void {
+    noteInput({ name: this.name, key: nothing, value: old });
     // A migration can take several steps. A *pass* converts some rows, and returns the key at which the next step
     // continues. With a single value, nothing is left after the first step.
     const pass = () => {

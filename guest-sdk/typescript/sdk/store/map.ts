@@ -9,6 +9,7 @@ import type { AnyType, KeyType } from "../types/type.ts";
 import { declareCollection, fieldRulesOf, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
+import { noteInput } from "./migration/inputs.ts";
 import { declareStored } from "./migration/stored.ts";
 import { type Pass, watchWrites } from "./migration.ts";
 import { type Bounds, Range, type Reading, readingOf } from "./range.ts";
@@ -22,6 +23,7 @@ export class StoredMap<K, V> extends Keyed<K> {
   readonly get: (cx: ReadContext, key: K) => V | undefined;
   readonly set: (cx: Context, key: K, value: V) => void;
   protected readonly storedValues: Values<V>;
+  readonly #keyType: KeyType<K>;
   readonly #valueType: AnyType<V>;
   readonly #entries: Reading<[K, V]>;
   readonly #values: Reading<V>;
@@ -30,6 +32,7 @@ export class StoredMap<K, V> extends Keyed<K> {
     super(name, keyType);
     declareStored({ name, kind: "map", key: keyType, value: valueType });
     this.storedValues = valuesOf(name, valueType);
+    this.#keyType = keyType;
     this.#valueType = valueType;
     this.#entries = readingOf("entries", this.storedKeys, this.storedValues);
     this.#values = readingOf("values", this.storedKeys, this.storedValues);
@@ -88,9 +91,11 @@ export class StoredMap<K, V> extends Keyed<K> {
    * In a migration: converts all values that another version stored with the type `old`.
    *
    * Call this before all other changes, and do not catch its exception. Much data takes several steps, and
-   * each step calls the migration again. The code after the last conversion runs only once.
+   * each step calls the migration again. The code after the last conversion runs only once. A variable does not
+   * outlast a step, so keep a sum or a counter in an item or a sequence.
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
+    noteInput({ name: this.name, key: this.#keyType, value: old });
     const oldValues = valuesOf(this.name, old);
     // Tables inherit this method, and each of their rows may begin with the version of its type. Rows of several
     // versions cannot all have the type `old`, so refuse those.
@@ -111,8 +116,10 @@ export class StoredMap<K, V> extends Keyed<K> {
 
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
   migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
+    const version = this.writtenVersion();
+    noteInput({ name: this.name, key: this.#keyType, value: this.#valueType, version });
     // A declaration without versions stands for the one version that all rows have.
-    const hasVersions = this.writtenVersion() > 1;
+    const hasVersions = version > 1;
     if (!hasVersions) requireOneVersion(this.name);
     this.convert(this.storedKeys.prefix, (key, stored) => {
       const value = this.storedValues.decode(hasVersions ? stored : withoutVersion(stored));

@@ -7,6 +7,8 @@
 // conversion that has used up the step's budget *pauses*: it throws an exception, which `runStep` catches. The next
 // step calls the author's function again from the start. The saved `Progress` says which conversions are finished, so
 // that they are skipped, and where the paused one continues.
+//
+// Nothing in memory outlasts a step. The host refuses a migration that relies on it (host/upgrade/src/step_lengths.rs).
 
 import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -16,6 +18,8 @@ import { forwardsOf } from "../split/forwards.ts";
 import { type IndexDescription, namedInMigration, type PreviousIndexes, prefixOf } from "./collection.ts";
 import { firstKey } from "./cursor.ts";
 import { visit } from "./migration/budget.ts";
+import { CARRYOVER_BYTES, Carryover } from "./migration/carryover.ts";
+import { noteInput } from "./migration/inputs.ts";
 import { changes, checkKey, put, remove } from "./store.ts";
 import { deleteWithTotals } from "./table/leftovers.ts";
 import { deleteRecord, noteRebuilds, requireOneVersion } from "./table/table-record.ts";
@@ -55,6 +59,7 @@ interface Progress {
 /** The state of the running step. */
 interface StepState {
   progress: Progress;
+  carryover: Carryover;
   /** The module's own indexes. A table that the migration declares stands for an earlier version. */
   indexes: IndexDescription[];
   /** False in a rollback and on older nodes, where a migration may read any index. */
@@ -146,7 +151,7 @@ function isFinished({ called, progress }: StepState, name: string): boolean {
 function runConversion(state: StepState, name: string, passes: Pass[]): void {
   state.isConverting = true;
   try {
-    const hasFinished = runPasses(state, name, passes);
+    const hasFinished = state.carryover.convert(() => runPasses(state, name, passes));
     if (hasFinished) state.progress.finished.push(name);
     else state.stop = { error: misuse("the conversion continues in the next step"), isPause: true };
   } catch (error) {
@@ -169,6 +174,7 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
   const old = prefixOf(oldName);
   const prefix = `${name}\0`;
   if (old === prefix) return;
+  noteInput({ name: oldName });
   requireOneVersion(oldName);
   const move = (key: Bytes, value: Bytes) => {
     const moved = checkKey(prefix + key.slice(old.length));
@@ -196,6 +202,7 @@ function copyForwards(oldName: string, name: string): Pass {
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
   const prefix = prefixOf(name);
+  noteInput({ name });
   const removeAll: Pass = (from) => deleteWithTotals(name, from || prefix);
   bypassing(name, () => convert(name, [removeAll, forgetVersions(name)]));
 }
@@ -226,22 +233,27 @@ function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
 
 /**
  * Runs a step. Returns the bytes that the next step gets as `saved`, or `undefined` if the migration is finished.
- * These bytes are the `Progress`, a zero byte, and the key at which the current pass continues.
+ * These bytes are the `Carryover`, the `Progress`, a zero byte, and the key at which the current pass continues.
  */
 export function runStep(
   cx: Context,
   migrate: Migration,
   step: Omit<MigrationStep, "cursor">,
   previous: PreviousIndexes | undefined,
-  saved: Bytes = `${host.toJson({ finished: [], pass: 0, unbuilt: unbuiltIndexes(previous) })}\0`,
+  saved?: Bytes,
 ): Bytes | undefined {
-  const end = saved.indexOf("\0");
-  const progress = host.fromJson(saved.slice(0, end)) as Progress;
+  const carryover = new Carryover(saved);
+  const rest =
+    saved?.slice(CARRYOVER_BYTES) ??
+    `${host.toJson({ finished: [], pass: 0, unbuilt: unbuiltIndexes(previous) })}\0`;
+  const end = rest.indexOf("\0");
+  const progress = host.fromJson(rest.slice(0, end)) as Progress;
   const state: StepState = {
     progress,
+    carryover,
     indexes: registry.collections.flatMap(({ indexes }) => indexes),
     guardsIndexes: previous !== undefined,
-    from: saved.slice(end + 1),
+    from: rest.slice(end + 1),
     called: [],
     expectedChanges: changeCount(),
     isConverting: false,
@@ -265,7 +277,7 @@ export function runStep(
     runningStep = undefined;
     phase.current = "running";
   }
-  return `${host.toJson(progress)}\0${state.from}`;
+  return `${carryover.save()}${host.toJson(progress)}\0${state.from}`;
 }
 
 /** Calls the author's function. Returns true if a conversion has paused, or the author asks for another step. */
@@ -283,6 +295,7 @@ function callMigration(cx: Context, migrate: Migration, step: MigrationStep, sta
   if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
   if (typeof result?.cursor !== "string") return false;
   state.progress.cursor = result.cursor;
+  state.carryover.endFunction();
   return true;
 }
 

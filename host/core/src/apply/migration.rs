@@ -23,7 +23,7 @@ use crate::context::Effect;
 use crate::entry::DescriptionPart;
 use crate::keys::{self, TimerEvent};
 use crate::module::{Export, ModuleHash, ModuleReturn, Trap};
-use crate::module_input::{set_description_flag, tag};
+use crate::module_input::{migration_body, set_description_flag, tag};
 use crate::overlay::Overlay;
 use crate::records::{
     self, ActivationKind, ActiveModule, DeferredEffects, DeferredEvent, Migration,
@@ -300,18 +300,8 @@ impl EntryExecutor<'_> {
         StepInput { argument, description, .. }: StepInput<'_>,
     ) -> Result<CompletedCall, EarlyExit> {
         let Migration { number, cursor, .. } = migration;
-        let mut body = Vec::with_capacity(16 + cursor.len() + argument.len());
-        body.extend_from_slice(&migration.from.to_le_bytes());
-        body.extend_from_slice(&migration.next.manifest.state_version.to_le_bytes());
-        let tag = if *number == 0 {
-            tag::MIGRATE
-        } else {
-            body.extend_from_slice(&number.to_le_bytes());
-            // A cursor is at most 4 KiB.
-            body.extend_from_slice(&(cursor.len() as u32).to_le_bytes());
-            body.extend_from_slice(cursor);
-            tag::MIGRATE_STEP
-        };
+        let to = migration.next.manifest.state_version;
+        let (tag, body) = migration_body(migration.from, to, *number, cursor);
         let (module, export) = match (migration.direction, &self.active) {
             (MigrationDirection::Down, Some(active)) => (active.hash, Export::MigrateDown),
             _ => (migration.next.hash, Export::Migrate),

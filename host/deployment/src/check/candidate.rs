@@ -10,7 +10,7 @@ use quorate_core::module::{Manifest, ModuleHash, Modules, WithInstances};
 use quorate_core::records::{ActiveModule, NotActivated};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Engine, THREAD_STACK_BYTES};
-use quorate_upgrade::{TRIAL_INDEX, TrialState as _};
+use quorate_upgrade::{StepLengths, TRIAL_INDEX, TrialState as _};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::scratch_state::ScratchState;
@@ -81,6 +81,38 @@ impl<'a> CompiledCandidate<'a> {
         let copy = ScratchState::new(base);
         copy.store_module(self.candidate.hash, &self.candidate.code);
         copy
+    }
+
+    /// Returns the reason to refuse a migration whose result depends on where its steps end. Its trial has succeeded in
+    /// `trial_steps`. `make_room` is called between steps. Blocks.
+    pub(crate) fn compare_step_lengths(
+        &self,
+        trial_steps: u32,
+        make_room: impl Fn(&ScratchState) -> Result<(), Error>,
+    ) -> Result<Option<NotActivated>, Error> {
+        if !self.candidate.keeps_data {
+            return Ok(None);
+        }
+        let view: Arc<dyn StateView> = self.deps.state.view();
+        // The trial has logged the same lines already.
+        let unread_log = ModuleLog::new(self.deps.driver.clone());
+        let modules = modules_logging_to(Arc::clone(&self.deps.engine), unread_log);
+        let before = self.copy_with_module(Arc::clone(&view));
+        let watcher = Arc::clone(&self.watcher);
+        let step_lengths = StepLengths {
+            modules: &*modules,
+            new: self.candidate.hash,
+            manifest: &self.candidate.manifest,
+            argument: &self.candidate.argument,
+            before: &before,
+            trial_steps,
+            goes_on: Arc::new(move || watcher.should_continue(0)),
+        };
+        let between_steps = |copy: &ScratchState| {
+            if self.is_cancelled() { Err(Error::Busy) } else { make_room(copy) }
+        };
+        let why = step_lengths.compare(|| ScratchState::new(Arc::clone(&view)), between_steps)?;
+        if self.is_cancelled() { Err(Error::Busy) } else { Ok(why) }
     }
 
     /// Returns the message for a failed activation, with the panics and traps that the trial has logged.

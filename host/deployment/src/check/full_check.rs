@@ -189,7 +189,14 @@ impl<'a> FullCheck<'a> {
             let has_work = has_background_work(&*checked)?;
             let why = match self.try_activation(compiled, checked.clone(), &rebuild).await? {
                 Trial::Succeeded(copy) => {
-                    return self.check_copy(compiled, checked, copy, rebuild).await;
+                    let steps = copy.pause.steps;
+                    // This drops the copy, whose file the next copies need.
+                    let pass = self.check_copy(compiled, checked, copy, rebuild).await?;
+                    let make_room = |copy: &ScratchState| self.move_to_disk_if_large(copy);
+                    return match compiled.compare_step_lengths(steps, make_room)? {
+                        Some(why) => Err(refusal(compiled, &why)),
+                        None => Ok(pass),
+                    };
                 }
                 Trial::Failed { why } => why,
             };

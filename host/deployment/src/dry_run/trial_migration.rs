@@ -58,6 +58,11 @@ impl CompiledCandidate<'_> {
                 report.step_fuel = step_fuel;
                 report.pause = pause;
                 self.measure(copy, report)?;
+                let failure = match failure {
+                    // The trial has fitted into memory.
+                    None => self.compare_step_lengths(pause.steps, |_| Ok(()))?,
+                    failure => failure,
+                };
                 let Some(why) = failure else {
                     report.outcome = MigrationOutcome::Success;
                     return Ok(Some(written));

@@ -91,6 +91,9 @@ impl Variant {
 /// All stored keys and values of a module.
 pub(super) type Data = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// The objection to `Mills` after `MillsOnly`, which brings back an upgrade that the rows have passed.
+const READDED_UPGRADE: &str = "unrun-migration-1";
+
 /// A simulation that can run each variant, with the library of one language.
 pub(super) trait Library {
     /// Begins with empty data and the first variant.
@@ -419,6 +422,7 @@ pub(super) struct InRust(Option<Box<dyn AnySim>>);
 impl Library for InRust {
     fn start(&mut self) {
         self.0 = Some(Box::new(Sim::native::<euros::Module>()));
+        self.machine().accept_change(READDED_UPGRADE);
     }
 
     fn deploy(&mut self, variant: Variant) -> Result<(), String> {
@@ -614,6 +618,7 @@ impl Library for InTypeScript {
     fn start(&mut self) {
         let first = name(Variant::FIRST);
         self.machine = Some(self.builder.clone().code(&first).unwrap().into_machine());
+        self.machine().accept_change(READDED_UPGRADE);
     }
 
     fn deploy(&mut self, variant: Variant) -> Result<(), String> {

@@ -1,7 +1,7 @@
 // Lists the parts that decide how each collection and index interprets its rows. The build hashes them, with all that
 // they reach, to a *fingerprint* (runtime/fingerprints.mjs). A deployment skips the rows if it has not changed.
 //
-// A migration has a fingerprint too, of only its own code. A deployment objects if that changes after it has run.
+// A migration or a row upgrade has an *outline*: a fingerprint of only its own code (host/upgrade/src/unrun.rs).
 
 import { registry } from "../../registry.ts";
 import { fit } from "../../types/fit.ts";
@@ -11,8 +11,10 @@ import type { Stored } from "./stored.ts";
 
 const FINGERPRINT_BYTES = 16;
 
-/** The build writes the fingerprints here, in the order of `registry.stored`, and then of the migrations. Zeros stand for none. */
+/** The build writes the fingerprints here, in the order of `registry.stored`, and then of `outlined`. Zeros stand for none. */
 let fingerprints = new Uint8Array();
+/** The functions of the migrations and row upgrades. */
+let outlined: unknown[] = [];
 
 /** Returns the field `fingerprints` of the registration. */
 export function requestFingerprints(migrations: { migrate: unknown }[]): [Uint8Array, ...unknown[]] {
@@ -28,7 +30,9 @@ export function requestFingerprints(migrations: { migrate: unknown }[]): [Uint8A
     if (kind !== "timers") partsByName.set(name, parts);
     return parts;
   });
-  subjects.push(...migrations.map(({ migrate }) => ["outline", migrate]));
+  const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
+  outlined = [...migrations.map(({ migrate }) => migrate), ...upgrades.map(({ forward }) => forward)];
+  subjects.push(...outlined.map((conversion) => ["outline", conversion]));
   fingerprints = new Uint8Array(subjects.length * FINGERPRINT_BYTES);
   return [fingerprints, ...subjects];
 }
@@ -39,6 +43,10 @@ export function fingerprintAt(position: number): string | undefined {
   // The runtime has `toHex`, but ES2024 does not.
   const hex = (bytes as unknown as { toHex(): string }).toHex();
   return /[^0]/.test(hex) ? hex : undefined;
+}
+
+export function outlineOf(conversion: unknown): string | undefined {
+  return fingerprintAt(registry.stored.length + outlined.indexOf(conversion));
 }
 
 function partsOf({ name, kind, key, value, result, versions, index, entryRules }: Stored): unknown[] {

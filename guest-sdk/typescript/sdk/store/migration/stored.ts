@@ -18,7 +18,7 @@ import type { AnyType, KeyType } from "../../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "../collection.ts";
 import { allowsEdits } from "../editable.ts";
 import type { RowVersions } from "../table/row-versions.ts";
-import { fingerprintAt } from "./stored-fingerprints.ts";
+import { fingerprintAt, outlineOf } from "./stored-fingerprints.ts";
 import { keyFields, storedType, storedValue } from "./stored-type.ts";
 
 /** The types of a collection, an index, or a kind of timers. */
@@ -74,7 +74,11 @@ export function describeTypes(stateVersions: StateVersions, dropped: readonly st
     codec: value ? "json" : "raw",
     ...(value ? storedValue(value) : { value: "bytes", formats: {} }),
     version: versions?.newest,
-    upgrades: versions?.upgrades.map(({ version, oldType }) => ({ version, old: storedType(oldType) })),
+    upgrades: versions?.upgrades.map(({ version, oldType, forward }) => ({
+      version,
+      old: storedType(oldType),
+      fingerprint: outlineOf(forward),
+    })),
     fingerprint: fingerprintAt(at),
   }));
   const description = {
@@ -91,11 +95,12 @@ export function describeTypes(stateVersions: StateVersions, dropped: readonly st
     "lists-entries": true,
     // The oldest state version whose data this module reads without a migration.
     "upgrades-from": stateVersions.upgradesFrom[0] ?? stateVersions.current,
-    migrations: stateVersions.migrations.map(({ from, to }, at) => ({
+    migrations: stateVersions.migrations.map(({ from, to, migrate }) => ({
       from,
       to,
-      fingerprint: fingerprintAt(collections.length + at),
+      fingerprint: outlineOf(migrate),
     })),
+    repeatable: stateVersions.ofMigrations,
   };
   return host.toUtf8(JSON.stringify(description));
 }
