@@ -329,6 +329,7 @@ pub trait Module: Sized + 'static {
     /// # for n in 0..1500_u64 {
     /// #     sim.call(session, (n.to_string(), n)).unwrap();
     /// # }
+    /// # sim.accept_change("prices");
     /// # let mut sim = sim.upgrade_to::<InCents>(b"").unwrap();
     /// # assert_eq!(sim.query("7".to_owned()), Ok(Some(700)));
     /// # assert_eq!(sim.query("1499".to_owned()), Ok(Some(149_900)));

@@ -36,6 +36,8 @@ use crate::recorder::{InstanceMode, RecordedCall, Recorder};
 use crate::sim::expect_sound;
 
 mod check;
+#[cfg(test)]
+mod check_test;
 mod clients;
 mod invariants;
 mod modules;

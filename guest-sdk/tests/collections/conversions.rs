@@ -136,7 +136,8 @@ fn each_value_is_converted_once_in_both_directions() {
         assert_eq!(sim.contents(), Ok((expected_prices(articles), 2 * u64::from(articles), 1)));
         sim.advance(std::time::Duration::from_secs(1));
         assert_eq!(sim.contents().unwrap().2, 99, "the timer of the migration fires");
-        // Going back to `One` runs `down`, which restores the old bytes.
+        // Going back to `One` runs `down`, which restores the old bytes. It deletes the count of the timer.
+        sim.accept_change("runs");
         assert_eq!(sim.upgrade_to::<One>(b"").unwrap().state(), before);
     }
 }

@@ -60,7 +60,8 @@ impl Clinic {
 }
 
 const DOUBLED: Upgrade<Visit, Visit> =
-    Upgrade::new(2, |old: Visit| Visit { cents: 2 * old.cents, ..old });
+    Upgrade::new(2, |old: Visit| Visit { cents: 2 * old.cents, ..old })
+        .back(|new| Visit { cents: new.cents / 2, ..new });
 const UPGRADED_VISITS: Table<u64, Visit> = Table::new("visits", &[&BY_PHONE]).upgrades(&[&DOUBLED]);
 
 struct UpgradedClinic;

@@ -176,6 +176,7 @@ fn session_map_is_migrated_and_own_keys_take_over_the_data() -> Result<(), Failu
     assert_eq!(sim.by(ann).enter("attic", "front").unwrap_err().code(), Some(Error::OTHER));
     sim.by(ann).enter("attic", "7")?;
     sim.by(ann).enter("cellar", "-2")?;
+    sim.accept_change("guests");
     let mut sim = sim.upgrade_to::<Hotel>(b"").unwrap();
     assert_eq!(sim.seats()?, [Seat { row: 1, number: -2 }, Seat { row: 1, number: 7 }]);
     assert_eq!(sim.guest(Room("attic".to_owned()))?, Some((ann, "7".to_owned(), true)));

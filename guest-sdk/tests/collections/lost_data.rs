@@ -228,7 +228,13 @@ fn refusal_names_each_removed_place_and_its_remedy() {
 
 #[test]
 fn dropped_data_needs_its_word_only_once() {
-    let sim = filled().upgrade_to::<Dropping>(b"").unwrap();
+    let mut sim = filled().upgrade_to::<Dropping>(b"").unwrap();
+    let warnings = sim.machine().upgrade_warnings();
+    let shown: Vec<_> = warnings.iter().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(
+        shown,
+        ["dropped ids", "dropped mails", "dropped reminders", "dropped cards.remark"]
+    );
     // The data is still stored, but the next version need not name it in `dropped` again.
     sim.upgrade_to::<Bare>(b"").unwrap();
 }
@@ -272,8 +278,8 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
 #[test]
 fn sequences_jobs_and_timers_can_be_renamed() {
     let mut sim = filled();
-    sim.accept_change("cards.remark");
-    sim.accept_change("cards.title");
+    sim.accept_change("cards");
+    sim.accept_change("mails");
     let mut sim = sim.upgrade_to::<Renamed>(b"").unwrap();
     // `fill` has taken the id 1, so the renamed sequence continues with 2. The mail has become a letter.
     assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
@@ -294,9 +300,12 @@ fn rename_overwrites_nothing() {
 
 #[test]
 fn migration_that_forgets_a_field_is_refused() {
-    let expected =
-        ["cards.remark: the migration would erase the values of this field, at the key 12"];
+    let expected = [r#"cards.remark: the conversion turns "keep me" into null, at the key 12"#];
     assert_eq!(changes(&refusal::<_, Forgetful>(filled())), expected);
+    let expected = [
+        r#"cards.remark: the conversion removes or moves "keep me", at the key 12"#,
+        r#"cards.title: the conversion turns "a" into "A", at the key 11"#,
+    ];
     assert_eq!(changes(&refusal::<_, Shortening>(filled())), expected);
 }
 
@@ -310,6 +319,20 @@ fn dropped_data_does_not_come_back_under_its_name() {
     assert_eq!(changes(&refusal::<_, Reusing>(dropped())), expected);
     // `First` has been active before, so this is a rollback, which may bring its data back.
     dropped().upgrade_to::<First>(b"").unwrap();
+}
+
+#[test]
+fn rollback_ignores_what_the_earlier_module_has_dropped() {
+    let mut sim = Sim::native::<Dropping>().upgrade_to::<First>(b"").unwrap();
+    sim.fill().unwrap();
+    let refusal = refusal::<_, Dropping>(sim);
+    assert!(refusal.contains("cards.remark: the new module lacks this field"), "{refusal}");
+}
+
+#[test]
+fn module_that_is_deployed_again_after_its_rollback_may_still_drop_data() {
+    let sim = filled().upgrade_to::<Dropping>(b"").unwrap().upgrade_to::<First>(b"").unwrap();
+    sim.upgrade_to::<Dropping>(b"").unwrap();
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The check before a deployment must refuse a module that would read the same bytes as different
-//! values. It must accept a migration that only moves values to a different collection, and refuse one that loses a
+//! values. It must accept a migration that moves values to a different collection and back, and refuse one that loses a
 //! value on the way, or that would skip another migration.
 
 use quorate_guest::Upgrade;
@@ -129,8 +129,8 @@ fn rounding_of_a_wide_integer_is_refused() {
 #[test]
 fn old_type_of_an_upgrade_must_read_the_same_values() {
     let start = Sim::native::<first::Book>;
-    assert_refused::<paid::upgraded::Book>(start(), r#""Free" would be read as "Paid""#);
-    assert_refused::<rounded::upgraded::Book>(start(), "20000000000000000001 would be read as 2");
+    assert_refused::<paid::upgraded::Book>(start(), r#"turns "Free" into "Paid""#);
+    assert_refused::<rounded::upgraded::Book>(start(), "turns 20000000000000000001 into 2");
     start().upgrade_to::<same::upgraded::Book>(b"").unwrap();
 }
 
@@ -180,6 +180,15 @@ mod books {
                 PEOPLE.insert(cx, &id, &Person { name })
             })
         }
+
+        #[migrate_down(to = 1)]
+        fn join(cx: &mut Context<Self>) -> Result<()> {
+            CONTACTS.try_migrate(cx, |cx, id, Person { name }| {
+                let phone = PHONES.get(cx, &id)?.unwrap_or_default();
+                let tags = TAGS.prefix(cx, &id).map(|tag| Ok(tag?.1)).collect::<Result<_>>()?;
+                Ok(Contact { name, phone, tags })
+            })
+        }
     });
 
     // The state versions 1, 2 and 3 count euros, cents and mills. A deployment runs only one migration. So `Mills`
@@ -220,7 +229,7 @@ mod books {
 }
 
 #[test]
-fn split_of_a_table_passes_if_each_value_arrives() {
+fn split_of_a_table_passes_if_each_value_returns() {
     let failed =
         Sim::native::<books::Whole>().upgrade_to::<books::Split>(b"forget one").unwrap_err();
     let refusal = failed.why.to_string();
@@ -237,91 +246,4 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     let sim = start().upgrade_to::<books::MillsAtOnce>(b"").unwrap();
     // The way back has the same problem: the migration down to 1 would skip the one down to 2.
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
-}
-
-/// Two versions that lose data of `Whole` in a way that the check could easily miss:
-///
-/// - With the argument "forget the age", `Split` drops the ages, which are 20 to 24. Its new field `patient` holds the
-///   ids 0 to 199. These include the same numbers, so the ages could seem to have moved there.
-/// - `Forgetful` drops `plan` and `card`, and adds `room` and `bed`. In JSON, all four are strings, so the dropped
-///   fields could seem to have been converted.
-mod clinics {
-    use super::*;
-
-    #[derive(Serialize, Deserialize)]
-    struct Patient {
-        name: String,
-        age: u32,
-        ward: u32,
-        plan: Plan,
-        card: Uuid,
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct Stay {
-        patient: u32,
-        ward: u32,
-        age: Option<u32>,
-        plan: Plan,
-        card: Uuid,
-    }
-
-    #[derive(Serialize, Deserialize)]
-    struct WithRooms {
-        name: String,
-        age: u32,
-        ward: u32,
-        room: String,
-        bed: String,
-    }
-
-    const PATIENTS: Map<u32, Patient> = Map::new("people");
-    const STAYS: Map<u32, Stay> = Map::new("stays");
-    const ROOMS: Upgrade<Patient, WithRooms> =
-        Upgrade::new(2, |Patient { name, age, ward, .. }| WithRooms {
-            name,
-            age,
-            ward,
-            room: "R".to_owned(),
-            bed: "B".to_owned(),
-        });
-    const WITH_ROOMS: Table<u32, WithRooms> = Table::new("people", &[]).upgrades(&[&ROOMS]);
-
-    version!(Whole(collections(PATIENTS)) {
-        #[init]
-        fn init(cx: &mut Context<Self>) -> Result<()> {
-            for id in 0..200 {
-                let card = Uuid::from_u128(id.into());
-                let patient = Patient { name: "ann".to_owned(), age: 20 + id % 5, ward: 1000, plan: Plan::Paid, card };
-                PATIENTS.insert(cx, &id, &patient)?;
-            }
-            Ok(())
-        }
-    });
-    version!(Split(state_version = 2, collections(PEOPLE, STAYS)) {
-        #[migrate(from = 1)]
-        fn split(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
-            PATIENTS.migrate_step(cx, step, 1000, |cx, id, Patient { name, age, ward, plan, card }| {
-                let age = if step.argument == b"forget the age" { None } else { Some(age) };
-                STAYS.insert(cx, &id, &Stay { patient: id, ward, age, plan, card })?;
-                PEOPLE.insert(cx, &id, &Person { name })
-            })
-        }
-    });
-    version!(Forgetful(state_version = 2, collections(WITH_ROOMS)) {});
-}
-
-#[test]
-fn number_has_not_moved_because_an_id_equals_it() {
-    let sim = Sim::native::<clinics::Whole>();
-    let failed = sim.upgrade_to::<clinics::Split>(b"forget the age").unwrap_err();
-    assert!(failed.why.to_string().contains("people.age"), "{}", failed.why);
-    failed.sim.upgrade_to::<clinics::Split>(b"").unwrap();
-}
-
-#[test]
-fn upgrade_that_ignores_an_enum_or_a_uuid_is_refused_although_it_adds_fields() {
-    for path in ["people.plan", "people.card"] {
-        assert_refused::<clinics::Forgetful>(Sim::native::<clinics::Whole>(), path);
-    }
 }

@@ -5,7 +5,12 @@ use quorate_sim::{Sim, StartError};
 
 /// Returns each objection as `NAME: TEXT`, and checks that the upgrade succeeds once all of them are accepted.
 pub(super) fn objections<M, N: ExportedModule>(sim: Sim<M>) -> Vec<String> {
-    let Err(failed) = sim.upgrade_to::<N>(b"") else { return Vec::new() };
+    objections_with::<M, N>(sim, b"")
+}
+
+/// Like [`objections`], with an argument for the migration.
+pub(super) fn objections_with<M, N: ExportedModule>(sim: Sim<M>, argument: &[u8]) -> Vec<String> {
+    let Err(failed) = sim.upgrade_to::<N>(argument) else { return Vec::new() };
     let StartError::LosesData(text) = &failed.why else { panic!("{}", failed.why) };
     // The remedies are indented further.
     let lines = text.lines().filter(|line| !line.starts_with("    "));
@@ -15,7 +20,7 @@ pub(super) fn objections<M, N: ExportedModule>(sim: Sim<M>) -> Vec<String> {
     for objection in &found {
         sim.accept_change(name_of(objection));
     }
-    sim.upgrade_to::<N>(b"").unwrap();
+    sim.upgrade_to::<N>(argument).unwrap();
     found
 }
 

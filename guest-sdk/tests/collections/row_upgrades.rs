@@ -215,7 +215,8 @@ fn second_deployment_waits_for_the_staged_index_and_names_its_duplicates() {
 
 #[test]
 fn migration_waits_for_the_conversion() {
-    let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    let mut sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    sim.accept_change("visits.cents");
     // No time has passed, so the rows are still old. The simulator finishes their conversion before it migrates.
     let sim = sim.upgrade_to::<Doubled>(b"").unwrap();
     // 2 euros have become 200 cents, and were then doubled. The row keeps `v2`, the version of the table `INDEXED`.
@@ -224,7 +225,8 @@ fn migration_waits_for_the_conversion() {
 
 #[test]
 fn rename_waits_for_the_conversion() {
-    let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    let mut sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    sim.accept_change("visits");
     let sim = sim.upgrade_to::<Renamed>(b"").unwrap();
     // Visit 2 is in cents. It has no prefix `v2`, because the table `STAYS` has no upgrades.
     // The key is the name of the table, a zero byte, and the id 2 in four bytes.
@@ -240,7 +242,7 @@ fn migration_that_would_skip_an_upgrade_is_refused() {
 #[test]
 fn upgrade_that_ignores_a_field_is_refused_although_it_adds_another() {
     let refusal = refusal::<Forgetful>(clinic(3));
-    assert!(refusal.contains("visits.phone: the migration would erase"), "{refusal}");
+    assert!(refusal.contains("visits.phone: the conversion removes"), "{refusal}");
     clinic(3).upgrade_to::<Dropping>(b"").unwrap();
 }
 

@@ -51,7 +51,9 @@ fn filled() -> Sim<Tiny> {
 
 #[test]
 fn background_step_ends_by_its_writes() {
-    let mut sim = filled().upgrade_to::<Upgraded>(b"").unwrap();
+    let mut sim = filled();
+    sim.accept_change("rows");
+    let mut sim = sim.upgrade_to::<Upgraded>(b"").unwrap();
     let mut converted = 0;
     for _ in 0..ROWS {
         sim.advance(Duration::from_millis(1));

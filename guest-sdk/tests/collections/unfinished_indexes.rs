@@ -133,7 +133,9 @@ fn migration_reads_a_new_index_only_after_converting_its_table() {
 
 #[test]
 fn migration_cannot_read_an_index_that_it_has_bypassed() {
-    start().upgrade_to::<Bypassing>(b"rebuild").unwrap();
+    let mut sim = start();
+    sim.accept_change("numbers");
+    sim.upgrade_to::<Bypassing>(b"rebuild").unwrap();
     for way in ["insert", "delete", "convert"] {
         let error = format!("{:?}", start().upgrade_to::<Bypassing>(way.as_bytes()).err().unwrap());
         assert!(error.contains("is not rebuilt yet"), "{way}: {error}");

@@ -256,13 +256,14 @@ fn method_that_the_simulator_also_has_can_be_called() -> Result<(), Failure> {
 
 #[test]
 fn migrations_run_in_steps_and_back() -> Result<(), Failure> {
-    let mut sim = Sim::native::<Shop>().upgrade_to::<NewShop>(b"").unwrap();
+    let mut sim = Sim::native::<Shop>();
+    // Each migration adds notes, so they do not return as they were.
+    sim.accept_change("notes");
+    let mut sim = sim.upgrade_to::<NewShop>(b"").unwrap();
     // Note 0 is from `init`, and each of the two steps has added one.
     assert_eq!(sim.note(2)?.as_deref(), Some("step 1"));
     // The query `note` is `unnamed`, so this JSON asks for note 1.
     assert_eq!(sim.query_bytes(b"1")?, br#""step 0""#);
-    // Each migration adds notes, so they do not return as they were.
-    sim.accept_change("notes");
     let mut sim = sim.upgrade_to::<Shop>(b"").unwrap();
     assert_eq!(sim.notes()?[3], "down");
     Ok(())

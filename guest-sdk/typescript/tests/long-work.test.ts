@@ -31,7 +31,7 @@ test("each method splits a table that has had a row upgrade", async () => {
     const sim = await simulate(second, { module: "tasks-2" });
     await sim.call.fill(ROWS);
     await sim.advance(1000);
-    const split = await sim.upgrade(third, { module: "tasks-3", argument });
+    const split = await sim.upgrade(third, { module: "tasks-3", argument, accept: ["tasks.command"] });
     assert.deepEqual(await split.query.commands(), commands);
   }
 });

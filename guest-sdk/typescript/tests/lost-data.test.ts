@@ -21,7 +21,7 @@ test("a refusal names each place that is not dropped, its row, and a remedy in T
   const refusal = await upgraded.then(() => "", String);
   // The refusal has an indented line for each collection or field that would be lost. Only the card with
   // the key 12 has a remark.
-  assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark"]);
+  assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark", "mails"]);
   assert.match(
     refusal,
     /renameFrom\(cx, "ids"\).*at the key 12\n.*\.storedAs\("remark"\).*dropped: \["cards.remark"\]/s,
@@ -34,7 +34,7 @@ test("a rename overwrites nothing", async () => {
 });
 
 test("sequences, items, jobs and timers can be renamed", async () => {
-  const accept = ["cards.remark", "cards.title"];
+  const accept = ["cards", "mails"];
   const sim = await (await filled()).upgrade(board2, { module: "board-2", accept });
   // `look` returns the next number of the sequence, the item, and the payload of the job. `fill` has already
   // taken the number 1.

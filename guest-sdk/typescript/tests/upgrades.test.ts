@@ -22,7 +22,7 @@ import withUpgrade from "./modules/shop-upgraded.ts";
 
 // The options that name the compiled module of each version.
 const [FIRST, SECOND] = [{ module: "shop-1" }, { module: "shop-2" }];
-const THIRD = { module: "shop-3", accept: ["lots.euros"] };
+const THIRD = { module: "shop-3" };
 
 /** Starts shop-1 with this many lots. Lot n has the title "lot n", and costs n euros. */
 async function start(lots: number) {
@@ -51,11 +51,11 @@ test("a large table is filled in steps, and an unchanged index causes no further
 test("a possible loss stops an upgrade, until the test accepts it", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
   assert.deepEqual(sim.upgradeWarnings, []);
-  await assert.rejects(sim.upgrade(shop3, { ...THIRD, accept: [] }), /lots\.euros: /);
-  await sim.upgrade(shop3, THIRD);
-  assert.deepEqual(sim.upgradeWarnings, [
-    "lots.euros: the new module lacks this field, and the check cannot tell whether new fields keep its values",
-  ]);
+  // The way back fails at the 999 cents that this migration stores.
+  const bypassing = { ...THIRD, argument: "bypass" };
+  await assert.rejects(sim.upgrade(shop3, bypassing), /lots: .* the opposite conversion fails/);
+  await sim.upgrade(shop3, { ...bypassing, accept: ["fee", "lots"] });
+  assert.deepEqual(sim.upgradeWarnings.map((line) => line.split(":")[0]).sort(), ["fee", "lots"]);
 });
 
 test("a removed index is cleared in the background, and can come back before the end", async () => {
@@ -147,7 +147,7 @@ test("a migration converts each value once, in steps, and a rollback converts it
 });
 
 test("a migration that bypasses the indexes after their conversion has them rebuilt", async () => {
-  const accept = [...THIRD.accept, "lots.title"];
+  const accept = ["fee", "lots"];
   const sim = await (await start(3)).upgrade(shop3, { ...THIRD, accept, argument: "bypass" });
   const { dearest } = (await sim.query.summary()) as { dearest: unknown };
   assert.deepEqual(dearest, { title: "gold", cents: 999 });

@@ -196,6 +196,9 @@ pub struct DataCheckReport {
     /// The objections that concern the data, and that the request has not accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<DataChange>,
+    /// The data that is lost without consent, because the module lists it in `dropped`. These have no remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped: Vec<Objection>,
     /// Remarks that need no consent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -226,6 +229,12 @@ impl DataCheckReport {
             }
         }
         self.error = if summary.is_empty() { None } else { Some(summary.join("; ")) };
+    }
+
+    /// Returns a line for each part of the data that is dropped, and then the warnings.
+    pub fn remarks(&self) -> Vec<String> {
+        let dropped = self.dropped.iter().map(|dropped| format!("dropped {dropped}"));
+        dropped.chain(self.warnings.iter().cloned()).collect()
     }
 
     /// Returns the error if a value cannot be decoded. No consent overrides that.

@@ -1,6 +1,6 @@
 //! The error with which a node refuses a deployment or rollback, because the request has not accepted its objections.
 
-pub use quorate_upgrade::{Objection, ObjectionKind};
+pub use quorate_upgrade::{Namespace, Objection, ObjectionKind};
 
 use crate::ErrorBody;
 

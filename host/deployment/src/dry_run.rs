@@ -24,7 +24,7 @@ use quorate_core::entry::DataPolicy;
 use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::records::{ActiveModule, MigrationDirection};
 use quorate_core::{query, stored_modules};
-use quorate_upgrade::{Findings, Rebuild, Scope, TrialState as _, WrittenCollections};
+use quorate_upgrade::{Findings, Rebuild, Reversed, Scope, TrialState as _, WrittenCollections};
 
 use self::replay_comparison::ReplayComparison;
 use crate::activation::ActivationMethod;
@@ -257,6 +257,7 @@ impl CompiledCandidate<'_> {
             written,
             scope: Scope::Everything,
             rebuild: &Rebuild::NONE,
+            reversed: &Reversed::new(),
         })
     }
 }

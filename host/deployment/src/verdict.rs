@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_admin_api::{DataCheckReport, ErrorBody, ExpectedPause, Objection, ObjectionKind};
 use quorate_core::module::Manifest;
 use quorate_schema::{Change, Impact};
+use quorate_upgrade::into_verdict;
 
 use crate::Error;
 use crate::course::{Course, Direction};
@@ -57,11 +58,12 @@ impl DataVerdict {
     /// Adds the objections and warnings of a check of later writes.
     pub(crate) fn extend(&mut self, later: Self) {
         for objection in later.objections {
-            if self.objections.iter().all(|known| known.name != objection.name) {
-                self.objections.push(objection);
-            }
+            objection.add_to(&mut self.objections);
         }
         let (Some(report), Some(later)) = (&mut self.report, later.report) else { return };
+        for dropped in later.dropped {
+            dropped.add_to(&mut report.dropped);
+        }
         for warning in later.warnings {
             if !report.warnings.contains(&warning) {
                 report.warnings.push(warning);
@@ -78,8 +80,7 @@ impl ModuleChanges {
             if self.direction == Direction::Forward { PAUSE_MAX } else { Duration::MAX };
         let pause = data.verification.add_to(data.pause, terms);
         objections.extend(of_pause(pause, terms.pause_max.unwrap_or(by_default)));
-        objections.sort_by(|one, other| one.kind.cmp(&other.kind));
-        objections
+        into_verdict(objections)
     }
 
     /// Fails unless the data is readable and completely checked, and `terms` accept each objection.
@@ -94,10 +95,8 @@ impl ModuleChanges {
         if let Some(refusal) = ErrorBody::of_objections(&self.title, &verdict, &terms.accepted) {
             return Err(Error::Objections(Box::new(refusal)));
         }
-        // The comparison stops early if it has many findings. The operator has accepted all of these, but the
-        // remaining rows may have others.
         if data.report.as_ref().is_some_and(|report| !report.complete) {
-            return Err(Error::CheckUnfinished("the module changes too many fields"));
+            return Err(Error::CheckUnfinished("it has not read all rows"));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! A module converts its data with a *migration*, which runs at the activation, or with an *upgrade*, which converts an
 //! older row whenever it is read. Its *state version* is the number of its data's layout.
 
-use crate::objection::ObjectionKind;
+use crate::objection::{Namespace, ObjectionKind};
 
 /// Names a part of the stored data: a collection or a kind of timers, and then the fields in it, as in `cards.remark`.
 ///
@@ -14,6 +14,7 @@ pub(crate) type DataPath = String;
 /// An [`Objection`](crate::Objection) about the data, before it is put into words.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Finding {
+    pub(crate) namespace: Namespace,
     pub(crate) path: DataPath,
     pub(crate) cause: Cause,
     /// The decoded key of a row that is affected.
@@ -30,8 +31,6 @@ pub(crate) enum Cause {
     RemovedField,
     /// The new module lacks a field or variant, and not all rows were searched for it.
     Unchecked,
-    /// A migration or an upgrade has written a row without the value of this field.
-    Forgotten,
     /// The new module reads data that an earlier module has left, and that the old module ignores.
     Leftover,
     /// A stored `undefined` would be read as `null`. The TypeScript library of Quorate 0.1.2 stored both as `null`,
@@ -57,26 +56,20 @@ pub(crate) enum Cause {
     /// An upgrade to this version would convert rows that already have the new layout. For example, the new module
     /// adds an upgrade to version 2, although the old module already has the state version 2.
     LateUpgrade(u32),
-    /// A converted row lacks this field, and has gained others, which may or may not hold its value.
-    Replaced,
-    /// A conversion gives the same result for different values of this field.
-    Rounded,
-    /// A migration removes or overwrites rows, and no other row gets their values of this field.
-    Unfollowed,
-    /// A migration changes rows that are not JSON.
-    NotJson,
     /// Rows leave this field out, and its default could not be found.
     UnknownDefault,
-    /// A value has changed after it was converted back, and forward again.
-    Returned { original: String, returned: String },
-    /// The same for a value or a row that is gone.
-    NotReturned,
+    /// A conversion changes a value, a row or a timer. If `new` is `None`, it removes that from its place.
+    Converted { old: String, new: Option<String> },
+    /// A value, a row or a timer differs after a conversion and its way back. If `returned` is `None`, it is gone.
+    Returned { original: String, returned: Option<String> },
+    /// A conversion changes values of this collection, and its way back fails with this message.
+    FailedWayBack(String),
 }
 
 impl Cause {
-    /// Returns a finding with this cause at `path`.
+    /// Returns a finding with this cause at a `path` of the data.
     pub(crate) fn at(self, path: &str) -> Finding {
-        Finding { path: path.to_owned(), cause: self, row: None }
+        Finding { namespace: Namespace::Data, path: path.to_owned(), cause: self, row: None }
     }
 
     /// Returns true if a module can allow this by naming the path in its list `dropped`.
@@ -86,17 +79,17 @@ impl Cause {
             Self::RemovedCollection
                 | Self::RemovedTimers
                 | Self::RemovedField
-                | Self::Forgotten
                 | Self::Unchecked
-                | Self::Replaced
-                | Self::Rounded
+                | Self::Converted { .. }
+                | Self::Returned { .. }
+                | Self::FailedWayBack(_)
         )
     }
 
     pub(crate) fn kind(&self) -> ObjectionKind {
         match self {
-            Self::Replaced | Self::Rounded | Self::Unfollowed => ObjectionKind::PossibleLoss,
-            Self::NotJson | Self::UnknownDefault => ObjectionKind::Unchecked,
+            Self::Converted { .. } | Self::FailedWayBack(_) => ObjectionKind::PossibleLoss,
+            Self::UnknownDefault => ObjectionKind::Unchecked,
             _ => ObjectionKind::Loss,
         }
     }
@@ -115,7 +108,6 @@ impl Cause {
             Self::Unchecked => {
                 "the new module lacks this, and not all rows were searched for it".into()
             }
-            Self::Forgotten => "the migration would erase the values of this field".into(),
             Self::Leftover => "data that an earlier module has left here would come back".into(),
             Self::Undefined => "a stored undefined would be read as null".into(),
             Self::Moved(other) => format!("the stored bytes would be read as {other}"),
@@ -130,21 +122,26 @@ impl Cause {
             Self::LateUpgrade(version) => {
                 format!("the upgrade to version {version} would convert rows that are not older")
             }
-            Self::Replaced => {
-                "the new module lacks this field, and the check cannot tell whether new fields keep its values".into()
+            Self::UnknownDefault => {
+                "rows leave this field out, and its default could not be compared".into()
             }
-            Self::Rounded => "the conversion gives different values of this field the same result".into(),
-            Self::Unfollowed => {
-                "the migration removes or overwrites rows, and no other row gets these values".into()
+            Self::Converted { old, new: Some(new) } => {
+                format!("the conversion turns {old} into {new}")
             }
-            Self::NotJson => {
-                "the migration changes these rows, and only rows of JSON are searched for lost values".into()
+            Self::Converted { old, new: None } => format!("the conversion removes or moves {old}"),
+            Self::Returned { original, returned: Some(returned) } => {
+                format!(
+                    "after a conversion in both directions, {original} would return as {returned}"
+                )
             }
-            Self::UnknownDefault => "rows leave this field out, and its default could not be compared".into(),
-            Self::Returned { original, returned } => {
-                format!("the way back changes {original}, which would return as {returned}")
+            Self::Returned { original, returned: None } => {
+                format!("after a conversion in both directions, {original} would not return")
             }
-            Self::NotReturned => "the way back erases these values".into(),
+            Self::FailedWayBack(failure) => {
+                format!(
+                    "the conversion changes values, and the opposite conversion fails: {failure}"
+                )
+            }
         }
     }
 }

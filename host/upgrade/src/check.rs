@@ -4,26 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::module::{Manifest, ModuleHash, Modules};
-use quorate_core::query;
 use quorate_core::spliced_view::SplicedView;
 use quorate_core::state::{Fault, KeyRange, StateView};
+use quorate_core::{query, stored_modules};
 
 use crate::broken_invariants::{self, ValidInvariant};
-use crate::comparison::Comparison;
-use crate::compat;
-use crate::deployment::{Deployment, RowSource};
+use crate::comparison::{self, Comparison, Reversed};
+use crate::conversion::{SmallCopy, runs_migration};
 use crate::description::Collection;
-use crate::filled_fields::FilledFields;
 use crate::indexes::{Rebuild, is_previous_module};
-use crate::objection::{Objection, ObjectionKind};
+use crate::objection::{Namespace, Objection, ObjectionKind};
+use crate::pair::{Deployment, Pair, Replaced, RowSelection};
 use crate::plan::Plan;
-use crate::reading;
-use crate::stray_ids;
 use crate::supervisor::Supervisor;
-use crate::trial::WrittenCollections;
-use crate::unrun;
+use crate::trial::{TrialState, WrittenCollections};
 use crate::version::Version;
 use crate::views::ChangedView;
+use crate::{compat, late_rows, reading, stray_ids, undescribed, unrun};
 
 /// Checks a new module against the data, after an [`Activation`](crate::Activation) on a copy, which is the *trial*.
 #[derive(Clone, Copy)]
@@ -43,6 +40,8 @@ pub struct Check<'a> {
     pub scope: Scope<'a>,
     /// The indexes that an earlier check has not found valid.
     pub rebuild: &'a Rebuild,
+    /// The collections for which an earlier check has needed the way back.
+    pub reversed: &'a Reversed,
     pub supervisor: &'a Arc<dyn Supervisor>,
 }
 
@@ -61,8 +60,7 @@ pub enum Scope<'a> {
     },
     /// The rows written since an earlier check. `before` and `after` are both the newest state.
     LaterWrites(&'a DataChanges),
-    /// Like `LaterWrites`, but a migration is still to come. For the collections that it writes, this only compares
-    /// indexes.
+    /// Like `LaterWrites`, but a migration is still to come. It is tried on these rows (`late_rows.rs`).
     BeforeMigration(&'a DataChanges),
 }
 
@@ -122,17 +120,8 @@ impl Scope<'_> {
 impl Check<'_> {
     /// Returns `None` if the new module does not export `quorate_check_data`. Blocks.
     ///
-    /// [`Check::check_way_back`] must follow.
-    pub fn run(&self) -> Result<Option<Findings>, Fault> {
-        let Some(mut findings) = self.run_without_invariants()? else { return Ok(None) };
-        if findings.unreadable.is_none() && findings.is_complete {
-            broken_invariants::find(self, &mut findings)?;
-        }
-        Ok(Some(findings))
-    }
-
-    /// Like [`Check::run`], for a caller that runs the invariants itself.
-    pub fn run_without_invariants(&self) -> Result<Option<Findings>, Fault> {
+    /// `copy` is the state of the trial. The way back of a migration changes it, so nothing may read it afterwards.
+    pub fn run(&self, copy: &impl TrialState) -> Result<Option<Findings>, Fault> {
         let old = self.replaced_module()?;
         let new = Version::load(&**self.after, self.modules, self.new)?;
         if let Scope::LaterWrites(changes) = self.scope
@@ -140,35 +129,96 @@ impl Check<'_> {
             && new.description.collections.iter().any(Collection::is_index)
         {
             let changes = compat::with_earlier_entries(&new, changes)?;
-            return Check { scope: Scope::LaterWrites(&changes), ..*self }.run_stages(old, new);
+            let check = Check { scope: Scope::LaterWrites(&changes), ..*self };
+            return check.run_stages(old, new, copy);
         }
-        self.run_stages(old, new)
+        self.run_stages(old, new, copy)
+    }
+
+    /// Only lets the module, which must be active already, read its rows and indexes.
+    pub fn read(&self) -> Result<Option<Findings>, Fault> {
+        let new = Version::load(&**self.after, self.modules, self.new)?;
+        reading::read(self, &new, &Plan::new(self, None, &new)?)
     }
 
     fn run_stages(
         &self,
-        old: Option<Version<'_>>,
+        old: Option<Replaced<'_>>,
         new: Version<'_>,
+        copy: &impl TrialState,
     ) -> Result<Option<Findings>, Fault> {
-        let plan = Plan::new(self, old.as_ref(), &new)?;
+        let plan = Plan::new(self, old.as_ref().map(|old| &old.module), &new)?;
         let Some(mut findings) = reading::read(self, &new, &plan)? else { return Ok(None) };
-        if let Some(old) = old
-            && findings.unreadable.is_none()
-        {
-            let mut strays = stray_ids::find(self, &plan, &old.description, &new.description)?;
-            let mut of_modules = self.of_unlisted(&new, &findings.unknown)?;
-            if !self.scope.follows_a_check() {
-                of_modules.extend(unrun::init(self, &old, &new)?);
-            }
-            let rows_of = |name: &str| plan.rows_to_compare(name);
-            let mut comparison = self.deployment(&rows_of).compare(old, new)?;
-            comparison.warnings.append(&mut findings.comparison.warnings);
-            comparison.objections.append(&mut strays.changes);
-            of_modules.into_iter().for_each(|objection| comparison.object(objection));
-            findings.is_complete &= strays.is_complete && !comparison.is_unfinished;
-            findings.comparison = comparison;
+        if findings.unreadable.is_none() && findings.is_complete {
+            broken_invariants::find(self, &mut findings)?;
         }
+        let Some(old) = old.filter(|_| findings.unreadable.is_none()) else {
+            return Ok(Some(findings));
+        };
+        let strays = stray_ids::find(self, &plan, &old.module.description, &new.description)?;
+        let mut unlisted = self.of_unlisted(&new, &findings.unknown)?;
+        if !self.scope.follows_a_check() {
+            findings.comparison.objections.extend(unrun::init(self, &old.module, &new)?);
+        }
+        // The comparison is the last stage, because it may change the copy.
+        let mut comparison = match self.scope {
+            Scope::BeforeMigration(changes) => {
+                late_rows::compare(self, &plan, changes, &old, &new)?
+            }
+            _ => self.compare(old, new, &|name, of| plan.rows_to_compare(name, of), copy)?,
+        };
+        comparison.warnings.append(&mut findings.comparison.warnings);
+        // A collection that the old module lists is reported as removed, which says the same.
+        unlisted.retain(|one| comparison.objections.iter().all(|other| other.path != one.path));
+        for objection in [strays.changes, unlisted, findings.comparison.objections].concat() {
+            comparison.object(objection);
+        }
+        findings.is_complete &= strays.is_complete && !comparison.is_unfinished;
+        findings.comparison = comparison;
         Ok(Some(findings))
+    }
+
+    /// Compares what both modules read from the data. If only one of them describes its collections, those of the other
+    /// are guessed.
+    fn compare(
+        &self,
+        mut old: Replaced<'_>,
+        mut new: Version<'_>,
+        rows_of: &RowSelection<'_>,
+        copy: &impl TrialState,
+    ) -> Result<Comparison, Fault> {
+        let from = old.manifest.state_version;
+        let to = self.new_manifest.state_version;
+        let migrates = runs_migration(&new, from, to);
+        let tried = Deployment {
+            check: self,
+            before: &**self.before,
+            after: &**self.after,
+            is_written: self.is_written,
+            written: self.written,
+            rows_of,
+        };
+        // Without a migration, the activation may still have written rows after reading them with the new types. Such
+        // a row may already lack a field, which would hide the loss. So compare the data from before.
+        let nothing = WrittenCollections::default();
+        let untouched =
+            Deployment { after: tried.before, is_written: &|_| false, written: &nothing, ..tried };
+        let deployment = if migrates { &tried } else { &untouched };
+
+        let mut uncompared = Comparison::default();
+        if !stored_modules::is_data_empty(deployment.before)? {
+            uncompared = undescribed::limits(deployment, &old.module, &new, from != to)?;
+        }
+        match (old.module.is_described, new.is_described) {
+            (true, true) => {}
+            (true, false) => undescribed::guess_collections(deployment, &mut new, &old.module)?,
+            (false, true) => undescribed::guess_collections(deployment, &mut old.module, &new)?,
+            (false, false) => return Ok(Comparison { migrates, ..uncompared }),
+        }
+        let mut comparison = comparison::compare(&Pair::new(deployment, &old, &new)?, copy)?;
+        comparison.objections.extend(uncompared.objections);
+        comparison.warnings.extend(uncompared.warnings);
+        Ok(comparison)
     }
 
     /// Objects to the stored collections that a module may use, although its description lacks them. That is possible
@@ -190,6 +240,7 @@ impl Check<'_> {
                 text,
                 "add it to COLLECTIONS, or to DROPPED",
             )
+            .within(Namespace::Data)
         };
         let kept = unknown.iter().filter(|name| !new.description.dropped.contains(name));
         Ok(kept.map(objection).collect())
@@ -199,26 +250,8 @@ impl Check<'_> {
     pub fn compare_types(&self) -> Result<Vec<Objection>, Fault> {
         let Some(old) = self.replaced_module()? else { return Ok(Vec::new()) };
         let new = Version::load(&**self.after, self.modules, self.new)?;
-        Ok(self.deployment(&|_| None).compare(old, new)?.objections)
-    }
-
-    /// Returns the fields that have values before the migration, in the collections that it writes. With
-    /// [`Scope::BeforeMigration`], only the changed rows count.
-    pub fn filled_fields(&self) -> Result<FilledFields, Fault> {
-        let mut filled = FilledFields::default();
-        let Some(old) = self.replaced_module()? else { return Ok(filled) };
-        let mut rows = Arc::clone(self.before);
-        if let Scope::BeforeMigration(changes) = self.scope {
-            rows = changes.view_of(&rows);
-        }
-        for collection in &old.description.collections {
-            let has_fields =
-                collection.is_json() && !collection.is_timers() && !collection.is_derived();
-            if has_fields && self.written.contains(&collection.name) {
-                filled.read(collection, &*rows, &**self.supervisor)?;
-            }
-        }
-        Ok(filled)
+        let unused = SmallCopy::new(Arc::clone(self.after));
+        Ok(self.compare(old, new, &|_, _| None, &unused)?.objections)
     }
 
     /// Returns true if the activation converts the data, with a migration or an upgrade of rows.
@@ -226,24 +259,11 @@ impl Check<'_> {
         Ok(state_version(self.before)? != state_version(self.after)?)
     }
 
-    fn replaced_module(&self) -> Result<Option<Version<'_>>, Fault> {
+    fn replaced_module(&self) -> Result<Option<Replaced<'_>>, Fault> {
         let active = query::active_module(&**self.before)?.filter(|active| active.hash != self.new);
-        active.map(|active| Version::load(&**self.before, self.modules, active.hash)).transpose()
-    }
-
-    fn deployment<'u>(&'u self, rows_of: &'u RowSource<'u>) -> Deployment<'u> {
-        Deployment {
-            new: self.new,
-            argument: self.argument,
-            before: &**self.before,
-            shared_before: self.before,
-            after: &**self.after,
-            is_written: self.is_written,
-            written: self.written,
-            rows_of,
-            compares_types: !matches!(self.scope, Scope::BeforeMigration(_)),
-            supervisor: &**self.supervisor,
-        }
+        let Some(active) = active else { return Ok(None) };
+        let module = Version::load(&**self.before, self.modules, active.hash)?;
+        Ok(Some(Replaced { module, manifest: active.manifest }))
     }
 }
 

@@ -9,6 +9,8 @@
 //! The *entries* of a collection are all its stored keys. Its *rows* are those with the module's data, here the prices.
 //! A *derived* collection, such as an index of the prices, can be rebuilt from other data, so it cannot be lost.
 
+use std::ptr;
+
 use quorate_core::state::{Fault, StateView};
 
 use crate::change::{Cause, Finding};
@@ -30,7 +32,7 @@ pub(crate) fn find_removed(pair: &Pair<'_>) -> Result<Vec<Finding>, Fault> {
         if has_entries(pair.deployment.after, old)? {
             let cause =
                 if old.is_timers() { Cause::RemovedTimers } else { Cause::RemovedCollection };
-            found.push(cause.at(&old.name));
+            found.push(Finding { namespace: old.namespace(), ..cause.at(&old.name) });
         }
     }
     Ok(found)
@@ -48,29 +50,42 @@ fn may_leave_collections_behind(pair: &Pair<'_>) -> Result<bool, Fault> {
     Ok(pair.is_rollback && !may_miss_renamed_data)
 }
 
-/// Returns true if a collection that only the new module has is empty. Timers and derived collections do not count.
+/// Returns true if a collection that only the new module has is empty, and the trial does not fill it. Timers and derived
+/// collections do not count.
 fn adds_empty_collection(pair: &Pair<'_>) -> Result<bool, Fault> {
-    let mut is_any_empty = false;
+    let check = pair.check();
     for new in &pair.new.description.collections {
         let is_shared = pair.old.description.find(&new.name, Namespace::Data).is_some();
-        if new.is_timers() || new.is_derived() || is_shared {
+        if new.is_timers() || new.is_derived() || is_shared || check.written.contains(&new.name) {
             continue;
         }
-        if !has_entries(pair.deployment.after, new)? {
-            is_any_empty = true;
+        if !has_entries(&**check.before, new)? {
+            return Ok(true);
         }
     }
-    Ok(is_any_empty)
+    Ok(false)
 }
 
-/// Returns the old module's collection that had the data of `new`. This is the one with the same name, unless
-/// a migration has renamed a collection by moving its entries unchanged.
-pub(crate) fn source_of<'a>(
-    pair: &Pair<'a>,
-    new: &Collection,
-) -> Result<Option<&'a Collection>, Fault> {
-    let namesake = pair.old.description.find(&new.name, new.namespace());
-    Ok(renamed_source_of(pair, new)?.or(namesake))
+/// A collection of the new module, and its *source*: the old module's collection that had its data.
+pub(crate) struct Succession<'a> {
+    pub(crate) old: Option<&'a Collection>,
+    pub(crate) new: &'a Collection,
+}
+
+/// Returns each collection of the new module with its source. This is the one with the same name, unless a migration has
+/// renamed a collection by moving its entries unchanged.
+pub(crate) fn successions<'a>(pair: &Pair<'a>) -> Result<Vec<Succession<'a>>, Fault> {
+    let mut successions = Vec::new();
+    for new in &pair.new.description.collections {
+        successions.push(Succession { old: renamed_source_of(pair, new)?, new });
+    }
+    let renamed: Vec<&'a Collection> = successions.iter().filter_map(|one| one.old).collect();
+    for Succession { old, new } in &mut successions {
+        let namesake = pair.old.description.find(&new.name, new.namespace());
+        let is_left = |namesake: &&Collection| !renamed.iter().any(|old| ptr::eq(*old, *namesake));
+        *old = old.or_else(|| namesake.filter(is_left));
+    }
+    Ok(successions)
 }
 
 /// Returns the old collection whose entries the migration has moved to `new`, if exactly one fits.
@@ -80,12 +95,12 @@ fn renamed_source_of<'a>(
 ) -> Result<Option<&'a Collection>, Fault> {
     let before = pair.deployment.before;
     let after = pair.deployment.after;
-    let row = first_row(after, new)?;
-    if row.is_none() || !pair.are_both_described() || new.is_derived() {
+    if !pair.are_both_described() || new.is_derived() || new.is_timers() {
         return Ok(None);
     }
     // Only a collection that was empty can be the result of a renaming.
-    if has_entries(before, new)? {
+    let row = first_row(after, new)?;
+    if row.is_none() || has_entries(before, new)? {
         return Ok(None);
     }
     // A renamed collection had the same first row before the migration, and has no row after it.
@@ -98,7 +113,7 @@ fn renamed_source_of<'a>(
     Ok(if let [only] = sources[..] { Some(only) } else { None })
 }
 
-/// Compares the kind, key and type of a collection with those of its [source](source_of). Entries that a migration has
+/// Compares the kind, key and type of a collection with those of its [source](Succession). Entries that a migration has
 /// converted do not count, because they have the new types.
 pub(crate) fn compare(
     pair: &Pair<'_>,
@@ -213,7 +228,7 @@ fn compare_key_types(
     } else {
         Cause::Key { old: old_key.types, new: new_types }
     };
-    Ok(vec![Finding { row: Some(old_key.text), ..cause.at(&new.name) }])
+    Ok(vec![Finding { namespace: new.namespace(), row: Some(old_key.text), ..cause.at(&new.name) }])
 }
 
 /// Compares the encodings and the types of the values.

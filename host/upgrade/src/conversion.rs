@@ -1,16 +1,19 @@
-//! Runs the function that converts the data from one state version to another, for an experiment.
+//! Runs the function that converts the data from one state version to another, on a copy.
 //!
-//! Unlike an [`Activation`](crate::Activation), this fills no indexes, sets no timers, and needs none of the cluster's own
-//! records. So it also works on a few rows.
+//! Unlike an [`Activation`](crate::Activation), this fills no indexes, and needs none of the cluster's own records. So it
+//! also works on a few rows.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use quorate_core::apply::MIGRATION_STEPS_MAX;
+use quorate_core::context::Effect;
 use quorate_core::key::Key;
+use quorate_core::keys::{self, TimerEvent};
 use quorate_core::module::{Export, Manifest, ModuleReturn};
-use quorate_core::module_input::tag;
+use quorate_core::module_input::migration_body;
 use quorate_core::overlay::Writes;
-use quorate_core::records::MigrationDirection;
+use quorate_core::records::{MigrationDirection, Record as _, Timer};
 use quorate_core::state::{Fault, StateView, Value};
 
 use crate::trial::{TrialState, WrittenCollections};
@@ -50,49 +53,63 @@ impl<'a> Conversion<'a> {
         Some(Self { function, from, to, argument })
     }
 
-    /// Converts the data of `copy`, and adds the collections that it writes to `written`. Returns false if the module
-    /// fails, or if `goes_on` returns false between two steps.
+    /// Converts the data of `copy`, and adds the keys that it writes to `written`. The inner error says why the module
+    /// has failed, or that `goes_on` has returned false between two steps.
     pub(crate) fn run(
         &self,
         copy: &impl TrialState,
         written: &mut WrittenCollections,
-        goes_on: &mut dyn FnMut() -> Result<bool, Fault>,
-    ) -> Result<bool, Fault> {
-        let Some((module, export)) = self.function else { return Ok(true) };
-        let versions = [self.from, self.to].map(u32::to_le_bytes).concat();
-        let mut tag = tag::MIGRATE;
-        // From the second step on, the input also has the step's number, and the cursor of the previous step.
-        let mut position = Vec::new();
-        for number in 1_u32.. {
-            let body = [&versions, &position, self.argument].concat();
-            let step = module.call_writing(export, tag, &body, number, copy.view())?;
-            let cursor = match step.outcome {
+        goes_on: &mut dyn FnMut() -> bool,
+    ) -> Result<Result<(), String>, Fault> {
+        let Some((module, export)) = self.function else { return Ok(Ok(())) };
+        let mut cursor = Vec::new();
+        for number in 0..MIGRATION_STEPS_MAX {
+            let (tag, mut body) = migration_body(self.from, self.to, number, &cursor);
+            body.extend_from_slice(self.argument);
+            let mut step = module.call_writing(export, tag, &body, number + 1, copy.view())?;
+            let next = match step.outcome {
                 Ok(ModuleReturn::Success(_)) => None,
                 Ok(ModuleReturn::NextStep(cursor)) => Some(cursor),
-                _ => break,
+                Ok(ModuleReturn::ApplicationError { payload, .. }) => {
+                    return Ok(Err(String::from_utf8_lossy(&payload).into_owned()));
+                }
+                Err(trap) => return Ok(Err(format!("the module trapped: {}", trap.slug()))),
             };
+            step.writes.extend(step.effects.iter().filter_map(write_of_timer));
             step.writes.keys().for_each(|key| written.add(key));
             copy.write(step.writes);
-            let Some(cursor) = cursor else { return Ok(true) };
-            if !goes_on()? {
+            copy.make_room()?;
+            let Some(next) = next else { return Ok(Ok(())) };
+            if !goes_on() {
                 break;
             }
-            tag = tag::MIGRATE_STEP;
-            let length = cursor.len() as u32;
-            position = [&number.to_le_bytes()[..], &length.to_le_bytes(), &cursor].concat();
+            cursor = next;
         }
-        Ok(false)
+        Ok(Err("it does not end".to_owned()))
     }
 
-    /// Like [`Conversion::run`], for a copy in which scans find only a few rows.
+    /// Like [`Conversion::run`], for a copy with only a few rows. Returns false if the conversion fails.
     pub(crate) fn run_small(
         &self,
         copy: &SmallCopy,
         written: &mut WrittenCollections,
     ) -> Result<bool, Fault> {
         let mut steps = 1..SMALL_STEPS_MAX;
-        self.run(copy, written, &mut || Ok(steps.next().is_some()))
+        Ok(self.run(copy, written, &mut || steps.next().is_some())?.is_ok())
     }
+}
+
+/// Returns the change of a timer's record, without that of the list by due time.
+fn write_of_timer(effect: &Effect) -> Option<(Key, Option<Value>)> {
+    let (key, timer) = match effect {
+        Effect::SetTimer { due_us, key, payload } => {
+            (key, Some(Timer { due_us: *due_us, first_due_us: *due_us, payload: payload.to_vec() }))
+        }
+        Effect::CancelTimer { key } => (key, None),
+        Effect::Request { .. } | Effect::CloseSession { .. } => return None,
+    };
+    let key = keys::timer(&TimerEvent::Module(key).name());
+    Some((key.into(), timer.map(|timer| timer.to_bytes().into())))
 }
 
 /// Returns true if the activation of `new` needs a migration to get from one state version to the other.
@@ -110,6 +127,10 @@ pub(crate) struct SmallCopy(RefCell<WrittenView>);
 impl SmallCopy {
     pub(crate) fn new(base: Arc<dyn StateView>) -> Self {
         Self(RefCell::new(WrittenView { base, writes: Default::default() }))
+    }
+
+    pub(crate) fn into_view(self) -> Arc<dyn StateView> {
+        Arc::new(self.0.into_inner())
     }
 
     pub(crate) fn writes(&self) -> Writes {

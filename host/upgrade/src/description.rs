@@ -45,7 +45,8 @@
 //! ```
 //!
 //! Tag 20 has the same format, and is only for a table with a `version`. If the table upgrades an `OldCard` to a
-//! `Card`, then tag 17 returns an old row as a `Card`, while tag 20 leaves it an `OldCard`.
+//! `Card`, then tag 17 returns an old row as a `Card`, while tag 20 leaves it an `OldCard`. Only nodes before release
+//! 0.3.0 use it.
 //!
 //! Tag 18 shows a key as text. Its input is `position u32 | key`, where the key lacks the prefix that all rows of the
 //! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
@@ -63,6 +64,7 @@ use serde::Deserialize;
 
 use crate::change::DataPath;
 use crate::declared::IndexOptions;
+pub(crate) use crate::objection::Namespace;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -113,13 +115,6 @@ pub(crate) struct DeclaredMigration {
     pub(crate) to: u32,
     /// A hash of the migration's own code. It leaves out the types of the collections, which change with later versions.
     pub(crate) fingerprint: Option<String>,
-}
-
-/// Tells where a name is looked up. A map and a kind of timers may both be called `reminders`, for example.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Namespace {
-    Data,
-    Timers,
 }
 
 /// A named part of the data, such as a map or a table, or a kind of timers.
@@ -238,6 +233,11 @@ impl Collection {
 
     pub(crate) fn is_json(&self) -> bool {
         self.codec == "json"
+    }
+
+    /// Returns false if the keys are all that the module stores here, or if the values are not its own.
+    pub(crate) fn has_values(&self) -> bool {
+        !self.is_derived() && !matches!(self.kind.as_str(), "set" | "topics" | "timers")
     }
 
     /// Returns true if a module can rebuild all entries from other data, so that they cannot be lost.

@@ -8,6 +8,8 @@
 //! data, or that of its timers. Some collections also keep bookkeeping of the library. The *marker* tells their rows
 //! from those other entries.
 
+use std::ops::ControlFlow;
+
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
@@ -26,9 +28,10 @@ const NAMES_MAX: usize = 1000;
 pub(crate) type Entry = (Vec<u8>, Value);
 
 fn prefix_of(namespace: Namespace) -> Vec<u8> {
-    match namespace {
-        Namespace::Data => vec![MODULE_DATA],
-        Namespace::Timers => keys::timer(&TimerEvent::Module(&[]).name()),
+    if namespace == Namespace::Timers {
+        keys::timer(&TimerEvent::Module(&[]).name())
+    } else {
+        vec![MODULE_DATA]
     }
 }
 
@@ -129,6 +132,34 @@ impl<'a> Batches<'a> {
         let batches: Vec<_> = batches.take(count).collect::<Result<_, _>>()?;
         Ok(if batches.is_empty() { None } else { Some(batches) })
     }
+}
+
+/// Processes the entries with `prefix` on all threads, and passes the result for each batch to `collect`, in order.
+/// Returns false if the supervisor has stopped the work, which it can do only after the first batch.
+pub(crate) fn visit_batches<R: Send + Sync>(
+    state: &dyn StateView,
+    prefix: &[u8],
+    supervisor: &dyn Supervisor,
+    process: impl Fn(&[Entry]) -> Result<R, Fault> + Sync,
+    mut collect: impl FnMut(R) -> Result<ControlFlow<()>, Fault>,
+) -> Result<bool, Fault> {
+    let mut remaining = Batches::new(state, range_of(prefix));
+    // `collect` often needs no more than the first batch.
+    let mut count = 1;
+    let mut goes_on = true;
+    while let Some(batches) = remaining.take(count)? {
+        if !goes_on {
+            return Ok(false);
+        }
+        for result in supervisor.map(&batches, |rows| process(rows))? {
+            if collect(result)?.is_break() {
+                return Ok(true);
+            }
+        }
+        goes_on = supervisor.goes_on(batches.iter().map(|rows| rows.len() as u64).sum());
+        count = supervisor.batches_at_once();
+    }
+    Ok(true)
 }
 
 /// Counts the keys of a range, unless the supervisor stops the work earlier.

@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 
 /// Maximum number of characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 40;
-/// Begins the string that stands for a long integer.
-const LONG_INTEGER: &str = "\u{0}integer ";
-/// The same in JSON, with the opening quote.
+/// Each integer with fewer digits fits into 64 bits.
+const LONG_INTEGER_DIGITS: usize = 19;
+/// Begins the string that stands for a long integer, with its opening quote.
 const LONG_INTEGER_JSON: &str = r#""\u0000integer "#;
 
 pub(crate) fn version_of(stored: &[u8]) -> u32 {
@@ -19,7 +19,11 @@ pub(crate) fn version_of(stored: &[u8]) -> u32 {
 
 /// Parses a stored row, without its version.
 pub(crate) fn parse(stored: &[u8]) -> Option<Value> {
-    let mut rest = str::from_utf8(split_version(stored).json).ok()?;
+    let json = split_version(stored).json;
+    if json.split(|byte| !byte.is_ascii_digit()).all(|digits| digits.len() < LONG_INTEGER_DIGITS) {
+        return serde_json::from_slice(json).ok();
+    }
+    let mut rest = str::from_utf8(json).ok()?;
     // Copy the JSON, and mark its long integers. Strings are copied whole, so that digits in them do not count.
     let mut exact = String::with_capacity(rest.len());
     let starts_token = |char: char| char == '"' || char == '-' || char.is_ascii_digit();
@@ -63,13 +67,8 @@ fn would_be_rounded(token: &str) -> bool {
         && token.parse::<f64>().is_ok_and(|float| format!("{float:.0}") != token)
 }
 
-/// Returns the digits, if `parse` has made this value from a long integer.
-pub(crate) fn long_integer(value: &Value) -> Option<&str> {
-    value.as_str()?.strip_prefix(LONG_INTEGER)
-}
-
 /// The inverse of [`parse`], except for the order of fields.
-pub(crate) fn to_text(value: &Value) -> String {
+fn to_text(value: &Value) -> String {
     let marked = value.to_string();
     let mut pieces = marked.split(LONG_INTEGER_JSON);
     let mut text = pieces.next().unwrap_or_default().to_owned();
@@ -105,36 +104,4 @@ pub(crate) fn is_empty(value: &Value) -> bool {
     value.is_null()
         || value.as_array().is_some_and(Vec::is_empty)
         || value.as_object().is_some_and(Map::is_empty)
-}
-
-/// Returns true for `false`, `""` and 0, the usual defaults.
-pub(crate) fn is_zero(value: &Value) -> bool {
-    *value == false || *value == "" || value.as_f64() == Some(0.0)
-}
-
-/// A string, number or boolean inside a larger value.
-pub(crate) struct Scalar<'v> {
-    /// The JSON pointer to `value`.
-    pub(crate) pointer: String,
-    pub(crate) value: &'v Value,
-}
-
-/// Returns all scalars in `value`, whose own JSON pointer is `pointer`.
-pub(crate) fn scalars<'v>(value: &'v Value, pointer: &str) -> Vec<Scalar<'v>> {
-    let mut found = Vec::new();
-    match value {
-        Value::Null => {}
-        Value::Array(items) => {
-            for (index, item) in items.iter().enumerate() {
-                found.extend(scalars(item, &format!("{pointer}/{index}")));
-            }
-        }
-        Value::Object(fields) => {
-            for (name, field) in fields {
-                found.extend(scalars(field, &member_pointer(pointer, name)));
-            }
-        }
-        _ => found.push(Scalar { pointer: pointer.to_owned(), value }),
-    }
-    found
 }

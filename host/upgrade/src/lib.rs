@@ -14,16 +14,17 @@
 //!    shows whether a removed field has values, and covers the types that a module cannot describe.
 //!
 //! A module can convert its data in two ways. A *migration* runs once, at the activation. An *upgrade of rows* is a
-//! function that converts a row of an older version whenever it is read. A conversion changes the types on purpose, so
-//! the check then only looks for fields that the conversion has forgotten or rounded (`rounded_values.rs`). Only the
-//! author knows whether the converted values are right, so the check then also runs the module's invariants
-//! (`broken_invariants.rs`). A conversion back must return each value when it is converted forward again
-//! (`round_trip.rs`). `unrun.rs` finds a migration or an `init` that will not run.
+//! function that converts a row of an older version whenever it is read. One rule decides about both, in a deployment and
+//! in a rollback: **a stored value is kept only if it is still in its place, or if the way back returns it.** `rows.rs`
+//! finds the values that have left their place, and `round_trip.rs` runs the way back. `late_rows.rs` applies the rule
+//! to the rows that commands write during the check of a long migration.
+//!
+//! Only the author knows whether the converted values are right, so the check also runs the module's invariants
+//! (`broken_invariants.rs`). `unrun.rs` finds a conversion or an `init` that will not run.
 //!
 //! Without a conversion, the check refuses these changes of a collection that has data:
 //!
-//! - A field or variant is removed or renamed, and a row has a value in it. Null, an empty list and the field's default
-//!   are not values.
+//! - A field or variant is removed or renamed, and a row has a value in it other than the field's default.
 //! - A value would be read as a different one: a rounded number, a changed default, or `#[serde(other)]`.
 //! - A timestamp becomes a number, bytes become a string, or the reverse. Or a timestamp or bytes become untyped JSON.
 //! - A new field or collection reuses the name of a removed one, whose data is still stored. After a rollback, this is
@@ -38,12 +39,8 @@
 //!
 //! The check has these limits:
 //!
-//! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
-//!   had filled (`filled_fields.rs`).
-//! - Only a row in JSON that keeps its key proves that a migration has forgotten a field. In other rows, the loss
-//!   is only possible (`unfollowed_rows.rs`). So it is if the row has gained a field in place of the missing one.
-//! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
-//!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
+//! - For the rows written since its trial, a long migration is tried without the other rows. That misses a loss which
+//!   arises only because the migration reads such a row while it converts another one.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by
 //!   trying a few values (`omitted_fields.rs`).
 //! - Serde does not show the types inside `untagged`, `tag`, `flatten` or an author's own codec, so only the values are
@@ -64,14 +61,12 @@ mod comparison;
 mod compat;
 mod conversion;
 pub mod declared;
-mod deployment;
 mod description;
 mod entries;
-mod filled_fields;
 mod indexes;
 mod invariants;
 mod json;
-mod moved_values;
+mod late_rows;
 mod new_values;
 mod objection;
 mod omitted_fields;
@@ -81,7 +76,6 @@ pub mod reader;
 mod reading;
 mod remedy;
 mod round_trip;
-mod rounded_values;
 mod rows;
 mod samples;
 mod step_lengths;
@@ -90,9 +84,7 @@ mod supervisor;
 mod trial;
 mod types;
 mod undescribed;
-mod unfollowed_rows;
 mod unrun;
-mod unused_fields;
 mod values;
 mod version;
 mod views;
@@ -100,11 +92,11 @@ mod way_back;
 
 pub use broken_invariants::{ValidInvariant, invariant_place};
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
-pub use comparison::Comparison;
-pub use filled_fields::FilledFields;
+pub use comparison::{Comparison, Reversed};
 pub use indexes::{Rebuild, is_previous_module};
 pub use invariants::Invariants;
-pub use objection::{Objection, ObjectionKind};
+pub use late_rows::LateWrites;
+pub use objection::{Namespace, Objection, ObjectionKind, into_verdict};
 pub use step_lengths::StepLengths;
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};

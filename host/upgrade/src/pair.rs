@@ -1,15 +1,51 @@
 //! The context that all steps of a comparison share: the two modules, and how they relate.
 //!
-//! The comparison finds stored data that the *new* module would lose. The *old* module is the active one.
+//! The comparison finds stored data that the *new* module would lose. The *old* module is the active one. A module's
+//! *state version* numbers the layout of its data, and the data is converted only if that number changes.
+
+use std::sync::Arc;
+
+use quorate_core::module::Manifest;
+use quorate_core::state::{Fault, StateView};
+use quorate_core::stored_modules;
 
 use crate::change::Finding;
-use crate::conversion::Conversion;
-use crate::deployment::Deployment;
+use crate::check::Check;
+use crate::conversion::{Conversion, Release, runs_migration};
+use crate::objection::Namespace;
+use crate::supervisor::Supervisor;
+use crate::trial::WrittenCollections;
 use crate::version::Version;
+
+/// Returns a view that shows the rows to compare in the named collection, if there are any.
+pub(crate) type RowSelection<'a> =
+    dyn Fn(&str, Namespace) -> Option<Arc<dyn StateView>> + Sync + 'a;
+
+/// The states before and after the migration whose result is compared. Without a migration, they are the same.
+#[derive(Clone, Copy)]
+pub(crate) struct Deployment<'a> {
+    pub(crate) check: &'a Check<'a>,
+    pub(crate) before: &'a dyn StateView,
+    pub(crate) after: &'a dyn StateView,
+    pub(crate) is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    pub(crate) written: &'a WrittenCollections,
+    pub(crate) rows_of: &'a RowSelection<'a>,
+}
+
+/// The active module, which the new one would replace.
+pub(crate) struct Replaced<'a> {
+    pub(crate) module: Version<'a>,
+    pub(crate) manifest: Manifest,
+}
+
+impl Replaced<'_> {
+    pub(crate) fn release(&self) -> Release<'_> {
+        Release { module: &self.module, manifest: &self.manifest }
+    }
+}
 
 /// The two modules of a [`Deployment`]. At least one of them can describe the types that it stores.
 pub(crate) struct Pair<'a> {
-    /// Has the states before and after a trial activation of the new module.
     pub(crate) deployment: &'a Deployment<'a>,
     pub(crate) old: &'a Version<'a>,
     pub(crate) new: &'a Version<'a>,
@@ -17,25 +53,70 @@ pub(crate) struct Pair<'a> {
     pub(crate) is_rollback: bool,
     /// The old module was itself activated by a rollback. So the data may have rows of the module that was rolled back.
     pub(crate) follows_rollback: bool,
-    /// The *state version* is a number that the author raises for a new layout of the data.
+    /// The new module was first active before the old one, so its author could not know the old module's data.
+    goes_back: bool,
     pub(crate) old_state_version: u32,
-    pub(crate) new_state_version: u32,
-    /// The conversion that the trial has run.
-    pub(crate) conversion: Option<Conversion<'a>>,
+    /// True if the activation runs a migration, in either direction.
+    pub(crate) migrates: bool,
+    /// The conversion from the new module's data to that of the old module.
+    pub(crate) way_back: Option<Conversion<'a>>,
 }
 
-impl Pair<'_> {
+impl<'a> Pair<'a> {
+    pub(crate) fn new(
+        deployment: &'a Deployment<'a>,
+        replaced: &'a Replaced<'a>,
+        new: &'a Version<'a>,
+    ) -> Result<Self, Fault> {
+        let check = deployment.check;
+        let old = &replaced.module;
+        let activations = stored_modules::activations(&**check.before)?;
+        let history: Vec<_> = activations.iter().map(|(_, activation)| activation.hash).collect();
+        let first_old = history.iter().position(|hash| *hash == old.hash);
+        let first_new = history.iter().position(|hash| *hash == new.hash);
+
+        let from = replaced.manifest.state_version;
+        let to = check.new_manifest.state_version;
+        let next = Release { module: new, manifest: check.new_manifest };
+        let way_back = Conversion::between(next, replaced.release(), &[]);
+        Ok(Self {
+            deployment,
+            old,
+            new,
+            is_rollback: first_new.is_some(),
+            follows_rollback: history.iter().filter(|hash| **hash == old.hash).count() > 1,
+            goes_back: first_new.is_some() && first_new < first_old,
+            old_state_version: from,
+            migrates: runs_migration(new, from, to),
+            way_back: way_back.filter(|_| from != to && old.is_described && new.is_described),
+        })
+    }
+
+    pub(crate) fn check(&self) -> &'a Check<'a> {
+        self.deployment.check
+    }
+
+    /// Once it stops the work, only the first rows of each remaining collection are compared.
+    pub(crate) fn supervisor(&self) -> &'a dyn Supervisor {
+        &**self.deployment.check.supervisor
+    }
+
     pub(crate) fn are_both_described(&self) -> bool {
         self.old.is_described && self.new.is_described
     }
 
-    /// Returns true if the data is converted to an earlier state version. `round_trip.rs` checks that conversion.
-    pub(crate) fn is_way_back(&self) -> bool {
-        self.new_state_version < self.old_state_version
-    }
-
-    /// Returns true if the new module declares that it drops this data on purpose.
-    pub(crate) fn is_dropped(&self, finding: &Finding) -> bool {
-        finding.cause.is_droppable() && self.new.description.dropped.contains(&finding.path)
+    /// Returns the entry of the new module's list `dropped` that allows this loss. A field covers the fields inside it,
+    /// but a collection covers only the loss of whole rows.
+    pub(crate) fn dropped_path(&self, finding: &Finding) -> Option<&'a str> {
+        if self.goes_back || !finding.cause.is_droppable() {
+            return None;
+        }
+        let covers = |dropped: &&str| {
+            let rest = finding.path.strip_prefix(*dropped);
+            rest.is_some_and(|rest| {
+                rest.is_empty() || (rest.starts_with('.') && dropped.contains('.'))
+            })
+        };
+        self.new.description.dropped.iter().map(String::as_str).find(covers)
     }
 }

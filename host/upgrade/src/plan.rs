@@ -142,14 +142,16 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Returns a view with the rows of a collection that both modules must read.
-    pub(crate) fn rows_to_compare(&self, name: &str) -> Option<Arc<dyn StateView>> {
-        if self.awaits_migration(name) {
-            return None;
+    /// Returns a view with the rows of a collection that both modules must read, as they are before the trial.
+    pub(crate) fn rows_to_compare(
+        &self,
+        name: &str,
+        namespace: Namespace,
+    ) -> Option<Arc<dyn StateView>> {
+        if namespace == Namespace::Timers {
+            return Some(Arc::clone(self.check.before));
         }
-        // Without a migration, a row that the trial has rewritten could hide a loss.
-        let state = if self.changes_state_version { self.check.after } else { self.check.before };
-        self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(state)
+        self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(self.check.before)
     }
 
     /// Returns a view with the rows of a collection whose ids must be checked. `were_checked` is true if the active

@@ -2,8 +2,9 @@
 //! reinterpret. The advice has code in the module's own language.
 
 use crate::change::{Cause, Finding};
+use crate::pair::Pair;
 
-/// The code for three remedies, in one language.
+/// The code for the remedies, in one language.
 struct Snippets {
     /// Lets a renamed field keep its values, and the way back.
     stored_name: String,
@@ -11,6 +12,8 @@ struct Snippets {
     rename: String,
     /// Declares that the data is dropped on purpose. The text follows the word "add", so it also says where.
     dropped: String,
+    /// The two forms of a conversion back.
+    back: &'static str,
 }
 
 impl Snippets {
@@ -22,23 +25,28 @@ impl Snippets {
                 stored_name: format!("#[serde(rename = {field:?})]"),
                 rename: format!("cx.rename_collection({path:?}, ..)"),
                 dropped: format!("dropped({path:?}) to #[module(..)]"),
+                back: ".back(..) or #[migrate_down]",
             }),
             "typescript" => Some(Self {
                 stored_name: format!(".storedAs({field:?})"),
                 rename: format!("renameFrom(cx, {path:?})"),
                 dropped: format!("dropped: [{path:?}] to defineModule"),
+                back: "back or migrateDownTo",
             }),
             _ => None,
         }
     }
 }
 
-/// Returns the advice for a finding. `language` is that of the new module.
-pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> String {
+/// Returns the advice for a finding.
+pub(crate) fn remedy(finding: &Finding, pair: &Pair<'_>) -> String {
     let path = &finding.path;
     // A rollback activates an existing file, whose code cannot be changed.
-    let snippets = if is_rollback { None } else { Snippets::new(language, path) };
-    let Some(Snippets { stored_name, rename, dropped }) = snippets else {
+    if pair.is_rollback {
+        return "correct such rows, or deploy a corrected module that keeps this data".to_owned();
+    }
+    let snippets = Snippets::new(&pair.new.description.language, path);
+    let Some(Snippets { stored_name, rename, dropped, back }) = snippets else {
         return "deploy a corrected module that keeps this data".to_owned();
     };
     match finding.cause {
@@ -51,13 +59,12 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::RemovedField | Cause::Unchecked => {
             format!("to rename it, give the new field {stored_name}. To drop it, add {dropped}")
         }
-        // A migration has written a row without the value of this field.
-        Cause::Forgotten => {
-            format!("read it with the old type, and keep it. To drop it, add {dropped}")
-        }
-        Cause::Replaced | Cause::Rounded | Cause::Unfollowed | Cause::NotJson => {
-            format!("check the conversion. If it is right, add {dropped}")
-        }
+        Cause::Converted { .. } => format!(
+            "write the conversion back ({back}), which shows that nothing is lost. To accept the change, add {dropped}"
+        ),
+        Cause::Returned { .. } | Cause::FailedWayBack(_) => format!(
+            "correct the conversion or the conversion back. To accept the change, add {dropped}"
+        ),
         Cause::UnknownDefault => "keep the default of the field as it is".into(),
         // The new module would read data that some earlier module has left behind.
         Cause::Leftover => "use another name, or delete this data in a migration".into(),
@@ -77,12 +84,7 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::Kind { .. } | Cause::Key { .. } => {
             "use a new name, and move the data there in a migration".into()
         }
-        Cause::Meaning { .. }
-| Cause::Value { .. }
-| Cause::Bytes
-| Cause::Uncompared
-| Cause::Returned { .. }
-| Cause::NotReturned => {
+        Cause::Meaning { .. } | Cause::Value { .. } | Cause::Bytes | Cause::Uncompared => {
             "keep the type with its defaults and aliases, or convert the values in a migration".into()
         }
     }

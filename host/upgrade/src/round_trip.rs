@@ -1,222 +1,227 @@
-//! Finds the values that a conversion back does not return.
+//! Proves that a conversion keeps the values which it does not leave in their place: the way back must return them.
 //!
-//! Suppose that version 2 stores cents, and its way back rounds them down to euros. Comparing 1999 with 19 shows only that
-//! the value was converted. So the check converts the data forward again, and compares 1999 with 1900.
+//! Suppose that a conversion rounds cents down to euros. Comparing 1999 with 19 shows only that the value was converted.
+//! So the check converts the data back, and compares 1999 with 1900. In a rollback, the way back is the conversion forward.
+//!
+//! The way back must return *all* rows of such a collection, also those that the conversion has left as they were. If a
+//! conversion turns null into 0, and its way back turns 0 into null, then each changed row returns, but a stored 0 does not.
 
-use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_core::query;
-use quorate_core::state::{Fault, StateView};
-use serde_json::Value;
+use quorate_core::keys;
+use quorate_core::memory::InMemoryState;
+use quorate_core::state::{Fault, StateView, Value};
+use quorate_layout::key::stored_key;
+use quorate_layout::names::TABLES;
 
-use crate::change::{Cause, DataPath, Finding};
-use crate::check::{Check, Findings, Scope};
-use crate::conversion::{Conversion, Release, SmallCopy};
+use crate::change::{Cause, Finding};
+use crate::conversion::{Conversion, SmallCopy};
 use crate::description::Collection;
-use crate::entries::{self, Batches, Entry};
-use crate::json::parse;
-use crate::objection::{Objection, ObjectionKind};
-use crate::supervisor::Supervisor;
+use crate::entries::{self, Entry};
+use crate::json::{parse, shown};
+use crate::pair::Pair;
+use crate::rows::{Examples, RowSource, concerns_stored_value, text_of};
 use crate::trial::{TrialState, WrittenCollections};
 use crate::values::ValueComparison;
-use crate::version::Version;
+use crate::version::Side;
 
-/// Further paths in a collection count as the collection. In untyped JSON, each row may have names of its own.
-const PATHS_MAX: usize = 100;
-
-const REMEDY: &str = "correct such rows, or deploy a corrected module instead of the rollback";
-
-impl Check<'_> {
-    /// Adds the values that a conversion back loses to `findings`. Does nothing unless the state version falls.
-    ///
-    /// `copy` is the state of the trial. This changes it, so nothing may read it afterwards. `make_room` is called after
-    /// each step that has written to it.
-    pub fn check_way_back(
-        &self,
-        copy: &impl TrialState,
-        make_room: &dyn Fn() -> Result<(), Fault>,
-        findings: &mut Findings,
-    ) -> Result<(), Fault> {
-        let Some(active) = query::active_module(&**self.before)? else { return Ok(()) };
-        let is_way_back = self.new_manifest.state_version < active.manifest.state_version;
-        if !is_way_back || findings.unreadable.is_some() || !findings.is_complete {
-            return Ok(());
-        }
-        let later = Version::load(&**self.before, self.modules, active.hash)?;
-        let earlier = Version::load(&**self.after, self.modules, self.new)?;
-        // The comparison has an objection to a conversion of undescribed types.
-        if !later.is_described || !earlier.is_described {
-            return Ok(());
-        }
-        let later = Release { module: &later, manifest: &active.manifest };
-        let earlier = Release { module: &earlier, manifest: self.new_manifest };
-        let objections = match self.scope {
-            Scope::BeforeMigration(changes) => {
-                self.of_newest_rows(later, earlier, changes.view_of(self.before))?
-            }
-            _ => self.of_all_rows(later, earlier, copy, make_room)?,
-        };
-        findings.is_complete = self.supervisor.goes_on(0);
-        for objection in objections {
-            findings.comparison.object(objection);
-        }
-        Ok(())
-    }
-
-    fn of_all_rows(
-        &self,
-        later: Release<'_>,
-        earlier: Release<'_>,
-        copy: &impl TrialState,
-        make_room: &dyn Fn() -> Result<(), Fault>,
-    ) -> Result<Vec<Objection>, Fault> {
-        let mut written = self.written.clone();
-        let mut goes_on = || make_room().map(|()| self.supervisor.goes_on(0));
-        let is_converted = match Conversion::between(earlier, later, &[]) {
-            Some(forward) => forward.run(copy, &mut written, &mut goes_on)?,
-            None => false,
-        };
-        if !is_converted {
-            let converted = collections_in(later.module, self.written);
-            return Ok(converted.map(unconfirmed).collect());
-        }
-        let trip = RoundTrip { module: later.module, before: &**self.before, after: &*copy.view() };
-        Ok(trip.losses(&written, Some(&**self.supervisor))?.iter().map(lost).collect())
-    }
-
-    /// Converts only the rows that were written after the trial. If that fails, the activation fails too, or the
-    /// conversion needs the other rows.
-    fn of_newest_rows(
-        &self,
-        later: Release<'_>,
-        earlier: Release<'_>,
-        rows: Arc<dyn StateView>,
-    ) -> Result<Vec<Objection>, Fault> {
-        let copy = SmallCopy::new(Arc::clone(&rows));
-        let mut written = WrittenCollections::default();
-        let back = Conversion::between(later, earlier, self.argument);
-        for conversion in [back, Conversion::between(earlier, later, &[])] {
-            let Some(conversion) = conversion else { return Ok(Vec::new()) };
-            if !conversion.run(&copy, &mut written, &mut || Ok(self.supervisor.goes_on(0)))? {
-                return Ok(Vec::new());
-            }
-        }
-        let trip = RoundTrip { module: later.module, before: &*rows, after: &*copy.view() };
-        Ok(trip.losses(&written, None)?.iter().map(lost).collect())
-    }
+/// The result of the way back for one collection.
+pub(crate) enum Return {
+    /// These values do not return, and all others do.
+    Compared(Vec<Finding>),
+    /// The way back fails with this message.
+    Failed(String),
+    /// The supervisor has stopped the work.
+    Unfinished,
 }
 
-fn lost(finding: &Finding) -> Objection {
-    Objection::new(ObjectionKind::Loss, &finding.path, finding.text(), REMEDY)
+/// A key of the state, and its new value.
+type Write = (Vec<u8>, Option<Value>);
+
+/// Returns the result for each of the `sources`. After a migration, this changes `copy`, the state of the trial.
+pub(crate) fn run(
+    pair: &Pair<'_>,
+    way_back: Conversion<'_>,
+    sources: &[&RowSource<'_>],
+    copy: &impl TrialState,
+) -> Result<Vec<Return>, Fault> {
+    if !pair.migrates {
+        return sources.iter().map(|source| of_upgrade(pair, way_back, source)).collect();
+    }
+    if !rewrite_converted(pair, sources, copy)? {
+        return Ok(sources.iter().map(|_| Return::Unfinished).collect());
+    }
+    let mut goes_on = || pair.supervisor().goes_on(0);
+    let outcome = way_back.run(copy, &mut WrittenCollections::default(), &mut goes_on)?;
+    let returned = copy.view();
+    let of_source = |source: &&RowSource<'_>| match &outcome {
+        Ok(()) => compare(pair, source, |_| Ok(Ok(Arc::clone(&returned)))),
+        Err(_) if !goes_on() => Ok(Return::Unfinished),
+        Err(failure) => Ok(Return::Failed(failure.clone())),
+    };
+    sources.iter().map(of_source).collect()
 }
 
-fn unconfirmed(collection: &Collection) -> Objection {
-    let text = "the check cannot tell whether the way back keeps all values, because it cannot convert them forward again";
-    let remedy = "deploy a corrected module instead of the rollback";
-    Objection::new(ObjectionKind::PossibleLoss, &collection.name, text, remedy)
-}
-
-/// Returns the written collections that hold values. A sequence only counts how often a conversion has drawn an id.
-fn collections_in<'a>(
-    module: &'a Version<'_>,
-    written: &'a WrittenCollections,
-) -> impl Iterator<Item = &'a Collection> {
-    module.description.collections.iter().filter(|collection| {
-        let has_values =
-            !collection.is_timers() && !collection.is_derived() && collection.kind != "sequence";
-        has_values && written.contains(&collection.name)
+/// An upgrade depends only on its row. So each batch makes the trip alone, in memory, and on a thread of its own.
+fn of_upgrade(
+    pair: &Pair<'_>,
+    way_back: Conversion<'_>,
+    source: &RowSource<'_>,
+) -> Result<Return, Fault> {
+    let new = source.new.unwrap_or(source.stored);
+    compare(pair, source, |rows| {
+        let upgraded = rewrite(new, rows)?.into_iter();
+        let upgraded = upgraded.filter_map(|(key, value)| Some((key, value?)));
+        let copy = SmallCopy::new(Arc::new(InMemoryState(upgraded.collect())));
+        let outcome = way_back.run(&copy, &mut WrittenCollections::default(), &mut || true)?;
+        Ok(outcome.map(|()| copy.into_view()))
     })
 }
 
-/// The data of `module`, before and after it was converted back and forward again.
-pub(crate) struct RoundTrip<'a> {
-    pub(crate) module: &'a Version<'a>,
-    pub(crate) before: &'a dyn StateView,
-    pub(crate) after: &'a dyn StateView,
+/// Returns the rows as the module would store them. A row that it cannot read is deleted.
+fn rewrite(side: Side<'_>, rows: &[Entry]) -> Result<Vec<Write>, Fault> {
+    let rewritten = side.rewrite(rows.iter().map(|(_, value)| &**value))?;
+    let write =
+        |(index, (key, _)): (usize, &Entry)| (key.clone(), rewritten.get(index).map(Value::from));
+    Ok(rows.iter().enumerate().map(write).collect())
 }
 
-impl RoundTrip<'_> {
-    /// Returns the first loss at each path. Ends early if the supervisor says so.
-    pub(crate) fn losses(
-        &self,
-        written: &WrittenCollections,
-        supervisor: Option<&dyn Supervisor>,
-    ) -> Result<Vec<Finding>, Fault> {
-        let mut losses = Vec::new();
-        for collection in collections_in(self.module, written) {
-            let mut found = BTreeMap::new();
-            let mut rows = Batches::new(self.before, entries::range_of(&collection.rows_prefix()));
-            while let Some(batch) = rows.take_one()?
-                && supervisor.is_none_or(|supervisor| supervisor.goes_on(0))
-            {
-                self.compare(collection, batch, &mut found)?;
-            }
-            losses.extend(found.into_values());
+/// Lets the new module write the rows again, as its commands and its upgrades will. Otherwise the way back could return
+/// a field that is still stored, but that the module ignores. Returns false if the supervisor has stopped the work.
+fn rewrite_converted(
+    pair: &Pair<'_>,
+    sources: &[&RowSource<'_>],
+    copy: &impl TrialState,
+) -> Result<bool, Fault> {
+    let deployment = pair.deployment;
+    for collection in pair.new.description.collections.iter().filter(|own| own.has_values()) {
+        let name = collection.name.as_str();
+        let old = pair.old.description.find(name, collection.namespace());
+        let is_upgraded = old.is_some_and(|old| old.version() < collection.version());
+        let source = sources
+            .iter()
+            .find(|source| source.new.is_some_and(|new| std::ptr::eq(new.collection, collection)));
+        let rows = match source {
+            _ if is_upgraded || deployment.written.contains(name) => deployment.after,
+            Some(source) => &*source.rows,
+            None => continue,
+        };
+        let process = |rows: &[Entry]| {
+            let writes =
+                rewrite(Side { module: pair.new, collection }, rows)?.into_iter().zip(rows);
+            let changed = writes.filter(|((_, new), (_, stored))| new.as_ref() != Some(stored));
+            Ok(changed.map(|(write, _)| write).collect())
+        };
+        let store = |writes: Vec<Write>| {
+            copy.write(writes);
+            copy.make_room().map(ControlFlow::Continue)
+        };
+        let prefix = collection.rows_prefix();
+        if !entries::visit_batches(rows, &prefix, pair.supervisor(), process, store)? {
+            return Ok(false);
         }
-        Ok(losses)
+        // The table's record says that its rows are still being converted, and a migration back would wait for that.
+        if is_upgraded {
+            copy.write([(keys::module_entry(&stored_key(TABLES, name.as_bytes())), None)]);
+        }
+    }
+    Ok(true)
+}
+
+/// `convert_back` gets a batch of the rows. It returns a state that has them after their round trip, or a failure.
+fn compare(
+    pair: &Pair<'_>,
+    source: &RowSource<'_>,
+    convert_back: impl Fn(&[Entry]) -> Result<Result<Arc<dyn StateView>, String>, Fault> + Sync,
+) -> Result<Return, Fault> {
+    let trip = RoundTrip::new(source.stored, source.name());
+    let process = |rows: &[Entry]| {
+        let returned = match convert_back(rows)? {
+            Ok(returned) => returned,
+            Err(failure) => return Ok(Err(failure)),
+        };
+        let mut examples = Examples::new(pair, source);
+        trip.compare(rows, &*returned, |finding, key| examples.add(finding, key))?;
+        Ok(Ok(examples))
+    };
+    let mut examples = Examples::new(pair, source);
+    let mut failure = None;
+    let is_finished = source.visit(pair, process, |batch| {
+        match batch {
+            Ok(found) => examples.append(found),
+            Err(text) => failure = Some(text),
+        }
+        Ok(if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(match failure {
+        Some(failure) => Return::Failed(failure),
+        None if is_finished => Return::Compared(examples.into_findings()?),
+        None => Return::Unfinished,
+    })
+}
+
+/// Compares the rows of a module's collection with the same rows after a round trip.
+pub(crate) struct RoundTrip<'a> {
+    side: Side<'a>,
+    /// Begins each path.
+    name: &'a str,
+    values: ValueComparison,
+}
+
+impl<'a> RoundTrip<'a> {
+    pub(crate) fn new(side: Side<'a>, name: &'a str) -> Self {
+        let Collection { value, .. } = side.collection;
+        Self { side, name, values: ValueComparison::new(name, value, value) }
     }
 
-    fn compare(
+    /// Reports each value of `rows` that `returned` lacks, with the key of its row.
+    pub(crate) fn compare(
         &self,
-        collection: &Collection,
-        batch: Vec<Entry>,
-        found: &mut BTreeMap<DataPath, Finding>,
+        rows: &[Entry],
+        returned: &dyn StateView,
+        mut report: impl FnMut(Finding, &[u8]),
     ) -> Result<(), Fault> {
+        let collection = self.side.collection;
+        let of_row = |returned: Option<&str>| {
+            let original = if collection.is_timers() { "a timer" } else { "a row" }.to_owned();
+            Cause::Returned { original, returned: returned.map(str::to_owned) }.at(self.name)
+        };
         let mut differing = Vec::new();
-        for (key, original) in batch {
-            match self.after.get(&key)? {
-                Some(returned) if returned == original => {}
-                Some(returned) => differing.push((key, [original, returned])),
-                None => {
-                    self.add(collection, Cause::NotReturned.at(&collection.name), &key, found)?
+        for (key, original) in rows {
+            match returned.get(key)? {
+                Some(returned) if returned == *original => {}
+                Some(returned) if collection.has_values() => {
+                    differing.push((key, original, returned))
                 }
+                returned => report(of_row(returned.map(|_| "another one")), key),
             }
         }
-        if differing.is_empty() {
-            return Ok(());
-        }
-        // Different bytes can have the same meaning, as in two versions of a row.
-        let stored = differing.iter().flat_map(|(_, both)| both).map(|value| &**value);
-        let read = self.module.rewrite(collection, stored)?.unwrap_or_default();
-        let values = ValueComparison::new(&collection.name, &collection.value, &collection.value);
-        for (index, (key, _)) in differing.iter().enumerate() {
-            let original = read.get(2 * index);
-            let returned = read.get(2 * index + 1);
-            if original.is_some() && original == returned {
+        // Different bytes can have the same meaning, as in two versions of a row. Usually only the returned row is not
+        // in the form in which the module writes it.
+        let read = self.side.rewrite(differing.iter().map(|(_, _, returned)| &**returned))?;
+        let differing: Vec<_> = (differing.iter().enumerate())
+            .map(|(index, (key, original, _))| (*key, &***original, read.get(index)))
+            .filter(|(_, original, returned)| *returned != Some(*original))
+            .collect();
+        let originals = self.side.rewrite(differing.iter().map(|(_, original, _)| *original))?;
+        for (index, (key, stored, returned)) in differing.into_iter().enumerate() {
+            let original = originals.get(index).unwrap_or(stored);
+            if returned == Some(original) {
                 continue;
             }
-            let differences = match original.and_then(parse).zip(returned.and_then(parse)) {
-                Some((original, returned)) if collection.is_json() => {
-                    values.compare(&original, &returned, &Value::Null, &collection.name)
-                }
-                _ => vec![Cause::Bytes.at(&collection.name)],
+            let parsed = parse(original).zip(returned.and_then(parse));
+            let Some((original, returned)) = parsed.filter(|_| collection.is_json()) else {
+                report(of_row(Some("other bytes")), key);
+                continue;
             };
-            for Finding { path, cause, .. } in differences {
-                let cause = match cause {
-                    Cause::Value { old, new } => Cause::Returned { original: old, returned: new },
-                    _ => Cause::NotReturned,
-                };
-                self.add(collection, cause.at(&path), key, found)?;
+            for change in self.values.changes(&original, &returned, None, self.name) {
+                if concerns_stored_value(collection, self.name, &change) {
+                    let original = text_of(change.old);
+                    let cause = Cause::Returned { original, returned: change.new.map(shown) };
+                    report(cause.at(&change.path), key);
+                }
             }
-        }
-        Ok(())
-    }
-
-    fn add(
-        &self,
-        collection: &Collection,
-        mut finding: Finding,
-        key: &[u8],
-        found: &mut BTreeMap<DataPath, Finding>,
-    ) -> Result<(), Fault> {
-        if found.len() >= PATHS_MAX && !found.contains_key(&finding.path) {
-            finding.path.clone_from(&collection.name);
-        }
-        if !found.contains_key(&finding.path) {
-            let shown = self.module.show_key(collection, collection.row_key(key))?;
-            finding.row = shown.map(|shown| shown.text);
-            found.insert(finding.path.clone(), finding);
         }
         Ok(())
     }

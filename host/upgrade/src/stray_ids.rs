@@ -101,5 +101,5 @@ fn change(collection: &str, id: &str, hash: u32, place: &Place) -> Objection {
     let text = format!(
         "calls with the id {id} would go to partition {other} of {count}, and miss its row in partition {partition}"
     );
-    Objection::new(ObjectionKind::Loss, collection, text, REMEDY)
+    Objection::new(ObjectionKind::Loss, collection, text, REMEDY).within(Namespace::Ids)
 }

@@ -1,6 +1,7 @@
 //! The copy of the state on which a module is tried, and the activation of the module there. Both bypass the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use quorate_core::apply::{EntryResult, Skip, apply_skipping};
@@ -14,6 +15,9 @@ use quorate_core::{keys, query, stored_modules};
 use quorate_layout::key::collection_in;
 use quorate_layout::names::RESERVED_PREFIX;
 
+use crate::description::Collection;
+use crate::late_rows::LateWrites;
+
 /// Index of the activation and the queries of a trial. No entry of the log has it, and it is exact in JavaScript.
 pub const TRIAL_INDEX: u64 = 1 << 52;
 
@@ -23,6 +27,11 @@ pub trait TrialState {
 
     /// `None` deletes a key.
     fn write(&self, writes: impl IntoIterator<Item = (impl Into<Key>, Option<Value>)>);
+
+    /// Lets a large copy move its writes out of the memory. The check calls this between its steps.
+    fn make_room(&self) -> Result<(), Fault> {
+        Ok(())
+    }
 
     /// Writes a module's code directly. An upload by operations could exceed the limit on stored modules, which does
     /// not matter here.
@@ -63,27 +72,44 @@ pub trait TrialState {
     }
 }
 
-/// The names of the collections and indexes that an activation has written, without the libraries' own records.
+/// The data and the timers that an activation has written, without the libraries' own records.
 #[derive(Debug, Clone, Default)]
-pub struct WrittenCollections(BTreeSet<Vec<u8>>);
+pub struct WrittenCollections {
+    /// The names of the collections and indexes.
+    names: BTreeSet<Vec<u8>>,
+    has_timers: bool,
+    /// The hashes of the written keys of the data.
+    keys: HashSet<u64>,
+}
 
 impl WrittenCollections {
     /// In a module without collections, each key may look like a name. With this many, all names count as written.
     const NAMES_MAX: usize = 10_000;
 
     pub(crate) fn add(&mut self, state_key: &[u8]) {
-        let Some(key) = keys::module_key_of(state_key) else { return };
-        let name = collection_in(key);
-        if self.0.len() < Self::NAMES_MAX
-            && !name.starts_with(RESERVED_PREFIX.as_bytes())
-            && !self.0.contains(name)
-        {
-            self.0.insert(name.to_vec());
+        // The libraries' own timers have an empty name.
+        let timers = keys::module_key_of_timer(state_key).map(collection_in);
+        self.has_timers |= timers.is_some_and(|name| !name.is_empty());
+        let Some(name) = keys::module_key_of(state_key).map(collection_in) else { return };
+        if name.starts_with(RESERVED_PREFIX.as_bytes()) {
+            return;
+        }
+        self.keys.insert(hash_of(state_key));
+        if self.names.len() < Self::NAMES_MAX && !self.names.contains(name) {
+            self.names.insert(name.to_vec());
         }
     }
 
+    /// Updates the keys, as if the activation had run on the data that a check of later writes has seen.
+    pub fn advance(&mut self, late: &LateWrites) {
+        for key in &late.earlier.keys {
+            self.keys.remove(key);
+        }
+        self.keys.extend(&late.newest.keys);
+    }
+
     pub(crate) fn contains(&self, name: &str) -> bool {
-        self.0.len() == Self::NAMES_MAX || self.0.contains(name.as_bytes())
+        self.names.len() == Self::NAMES_MAX || self.names.contains(name.as_bytes())
     }
 
     /// Like [`Self::contains`], but also true for the libraries' own records, which are not tracked.
@@ -91,9 +117,23 @@ impl WrittenCollections {
         self.contains(name) || name.starts_with(RESERVED_PREFIX)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Like [`Self::contains`]. For a kind of timers, returns true if any timer was set or cancelled.
+    pub(crate) fn has_rows_of(&self, collection: &Collection) -> bool {
+        if collection.is_timers() { self.has_timers } else { self.contains(&collection.name) }
     }
+
+    pub(crate) fn has_key(&self, state_key: &[u8]) -> bool {
+        self.keys.contains(&hash_of(state_key))
+    }
+
+    /// Timers do not count.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+}
+
+fn hash_of(key: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
 /// Activates a module in a copy, one [step](Activation::step) at a time. The caller may wait or stop between steps.

@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 
 use crate::change::{Cause, DataPath, Finding};
 use crate::comparison::Comparison;
-use crate::deployment::Deployment;
 use crate::description::{Collection, Namespace};
 use crate::entries::{self, Batches, Entry};
 use crate::indexes::is_previous_module;
 use crate::json::{is_empty, member_pointer, parse, to_row, version_of};
 use crate::objection::{Objection, ObjectionKind};
+use crate::pair::{Deployment, Pair};
+use crate::rows::{Examples, RowFindings, RowSource};
 use crate::values::ValueComparison;
 use crate::version::Version;
 
@@ -71,16 +72,12 @@ fn find_ignored_data(
 ) -> Result<(), Fault> {
     let mut object = |finding: Finding| {
         let remedy = "keep this data in the new module";
-        comparison.object(Objection::new(
-            ObjectionKind::Loss,
-            &finding.path,
-            finding.text(),
-            remedy,
-        ));
+        let objection = Objection::new(ObjectionKind::Loss, &finding.path, finding.text(), remedy);
+        comparison.object(objection.within(Namespace::Data));
     };
     let values = ValueComparison::default();
     for name in entries::names(deployment.before, Namespace::Data)? {
-        let Some(state) = (deployment.rows_of)(&name) else { continue };
+        let Some(state) = (deployment.rows_of)(&name, Namespace::Data) else { continue };
         let Some(first) = entries::first(&*state, &entries::data_prefix(&name))? else { continue };
         let knows = |module: &Version<'_>| {
             let check = module.check_entry(first.clone())?;
@@ -99,7 +96,7 @@ fn find_ignored_data(
         let mut tried = BTreeSet::new();
         let mut rows = Batches::new(&*state, entries::data_range(&name));
         while let Some(batch) = rows.take_one()?
-            && deployment.supervisor.goes_on(0)
+            && deployment.check.supervisor.goes_on(0)
         {
             for (key, stored) in &batch {
                 let Some(row) = parse(stored) else { continue };
@@ -141,7 +138,7 @@ fn guess_data_collections(
     deployment: &Deployment<'_>,
     module: &mut Version<'_>,
 ) -> Result<(), Fault> {
-    let is_new_module = module.hash == deployment.new;
+    let is_new_module = module.hash == deployment.check.new;
     // `deployment.after` is the state after the activation and its migration.
     for name in entries::names(deployment.after, Namespace::Data)? {
         let unknown_kind = "";
@@ -169,7 +166,7 @@ fn guess_timers(
     module: &mut Version<'_>,
     other: &Version<'_>,
 ) -> Result<(), Fault> {
-    let is_new_module = module.hash == deployment.new;
+    let is_new_module = module.hash == deployment.check.new;
     // Guess timers for the old module only if the new one lists every timer that it handles. Otherwise a timer that the
     // new module handles but does not list would be reported as removed.
     let may_add_timers = is_new_module || other.description.lists_timers;
@@ -184,11 +181,36 @@ fn guess_timers(
     Ok(())
 }
 
-/// Finds the fields of one collection that an undescribed new module ignores, and would therefore erase.
-///
+/// Finds the fields of one collection that an undescribed new module ignores, and would therefore erase. The rows that a
+/// migration has written are left out.
+pub(crate) fn find_ignored_fields(
+    pair: &Pair<'_>,
+    source: &RowSource<'_>,
+) -> Result<RowFindings, Fault> {
+    let old = source.stored.collection;
+    let values = ValueComparison::new(&old.name, &old.value, &old.value);
+    let mut probe =
+        FieldProbe { module: pair.new, collection_name: &old.name, untried: typed_fields(old) };
+    let mut examples = Examples::new(pair, source);
+    let mut batches = Batches::new(&*source.rows, entries::range_of(&old.rows_prefix()));
+    let mut is_finished = true;
+    while is_finished
+        && !probe.untried.is_empty()
+        && let Some(rows) = batches.take_one()?
+    {
+        for (key, stored) in rows.iter().filter(|(key, _)| !(pair.deployment.is_written)(key)) {
+            for finding in probe.probe_row(&values, key, stored)? {
+                examples.add(finding, key);
+            }
+        }
+        is_finished = pair.supervisor().goes_on(rows.len() as u64);
+    }
+    Ok(RowFindings { found: examples.into_findings()?, is_finished, needs_way_back: false })
+}
+
 /// The probe replaces a field with a value of the wrong type. If the module still accepts the row, it does not read
 /// that field. Each field is tried once, in the first row that has a value in it.
-pub(crate) struct FieldProbe<'a> {
+struct FieldProbe<'a> {
     module: &'a Version<'a>,
     collection_name: &'a str,
     untried: BTreeSet<DataPath>,
@@ -204,7 +226,7 @@ struct Part<'v> {
 
 impl Part<'_> {
     /// Adds the items of a list, or the members of an object, to `parts`.
-    fn push_children(self, values: &ValueComparison<'_>, parts: &mut Vec<Self>) {
+    fn push_children(self, values: &ValueComparison, parts: &mut Vec<Self>) {
         let Self { value, path, pointer } = self;
         for (index, item) in value.as_array().into_iter().flatten().enumerate() {
             let pointer = format!("{pointer}/{index}");
@@ -217,27 +239,13 @@ impl Part<'_> {
     }
 }
 
-impl<'a> FieldProbe<'a> {
-    /// `old` is the old module's description of the collection, which lists the fields to try.
-    pub(crate) fn new(
-        module: &'a Version<'a>,
-        collection_name: &'a str,
-        old: Option<&Collection>,
-    ) -> Self {
-        let untried = old.map(typed_fields).unwrap_or_default();
-        Self { module, collection_name, untried }
-    }
-
-    pub(crate) fn is_finished(&self) -> bool {
-        self.untried.is_empty()
-    }
-
+impl FieldProbe<'_> {
     /// Tries the untried fields that have a value in this row. Returns those that the module ignores.
     ///
     /// `values` is needed to build paths, because it knows which objects are maps. All members of a map share one path.
-    pub(crate) fn probe_row(
+    fn probe_row(
         &mut self,
-        values: &ValueComparison<'_>,
+        values: &ValueComparison,
         key: &[u8],
         stored: &[u8],
     ) -> Result<Vec<Finding>, Fault> {

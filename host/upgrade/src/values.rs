@@ -1,213 +1,202 @@
-//! Finds the fields of one row that a new module would lose or misread, by comparing JSON values.
+//! Finds the values of one row that are not in their place any more, by comparing JSON.
 //!
-//! For example, a row of `cards` has the field `remark`, whose *path* is `cards.remark`. Four methods of
+//! For example, a row of `cards` has the field `remark`, whose *path* is `cards.remark`. Three methods of
 //! [`ValueComparison`] each look for one problem with such a field:
 //!
-//! - `compare`: both modules read the row and write it again, and the new one has dropped or changed `remark`.
+//! - `changes`: another form of the row lacks `remark`, or has a different value there.
 //! - `leftovers`: the old module ignores a `remark` that is still stored, and the new one would read it again.
-//! - `vanished`: a migration or an upgrade has converted the row, and has not carried `remark` over.
 //! - `undefined`: `remark` is stored as null, but may have meant `undefined`.
 //!
-//! A value is *empty* if it is null, `[]` or `{}`. It is *zero* if it is `false`, `""` or 0, the usual defaults.
 //! Indexing a JSON value, as in `old[name]`, yields null for a missing field or item.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_schema::{Field, Type};
 use serde_json::{Map, Number, Value};
 
 use crate::change::{Cause, DataPath, Finding};
-use crate::json::{is_empty, is_zero, shown};
+use crate::json::is_empty;
 
 /// Compares the values of one collection. Knows what the old and the new type have at each path.
-#[derive(Clone, Default)]
-pub(crate) struct ValueComparison<'a> {
+#[derive(Default)]
+pub(crate) struct ValueComparison {
     /// Paths at which either type has a map. In JSON, a map looks like a struct, but its keys are data.
     maps: BTreeSet<DataPath>,
-    /// All paths of the old type, such as `cards.remark`.
+    /// Paths at which the old type has a struct.
+    structs: BTreeSet<DataPath>,
+    /// Paths at which the old type has an enum.
+    enums: BTreeSet<DataPath>,
+    /// All paths of each type, including the aliases of fields.
     old_paths: BTreeSet<DataPath>,
-    /// All paths of the new type, including the aliases of fields.
     new_paths: BTreeSet<DataPath>,
     /// Paths that are optional in the new type.
     optional: BTreeSet<DataPath>,
-    /// The new type has a union, so a path in `new_paths` may belong to a different variant.
-    has_union: bool,
-    renamed_variants: Vec<RenamedVariant<'a>>,
+    /// The names that the new type has for a field or variant with aliases, by each of its paths.
+    aliases: BTreeMap<DataPath, Vec<String>>,
 }
 
-/// The fields whose values a conversion has not carried into the new row.
-#[derive(Default)]
-pub(crate) struct VanishedFields {
-    pub(crate) forgotten: Vec<Finding>,
-    /// Removed fields whose object has gained at least as many fields. For example, `euros` may have become `cents`.
-    /// It may also be forgotten, beside a new field that has nothing to do with it.
-    pub(crate) replaced: Vec<DataPath>,
+/// A value that differs between two forms of a row. `None` stands for a missing field.
+pub(crate) struct Change<'v> {
+    pub(crate) path: DataPath,
+    pub(crate) old: Option<&'v Value>,
+    pub(crate) new: Option<&'v Value>,
 }
 
-impl VanishedFields {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.forgotten.is_empty() && self.replaced.is_empty()
-    }
-
-    fn append(&mut self, other: Self) {
-        self.forgotten.extend(other.forgotten);
-        self.replaced.extend(other.replaced);
+impl Change<'_> {
+    /// Returns true if a null has gone missing, or the reverse. That loses a value only if the type tells them apart.
+    pub(crate) fn is_only_null(&self) -> bool {
+        self.old.is_none_or(Value::is_null) && self.new.is_none_or(Value::is_null)
     }
 }
 
-/// A variant of an enum in the new type that has aliases.
-#[derive(Clone)]
-struct RenamedVariant<'a> {
-    enum_path: DataPath,
-    declared: &'a Field,
-}
-
-impl<'a> ValueComparison<'a> {
-    pub(crate) fn new(collection: &str, old: &Type, new: &'a Type) -> Self {
+impl ValueComparison {
+    pub(crate) fn new(collection: &str, old: &Type, new: &Type) -> Self {
         let mut this = Self::default();
+        let mut old_members = BTreeMap::<DataPath, Vec<&Field>>::new();
         old.walk(collection, &mut |path, part| {
             this.old_paths.insert(path.to_owned());
-            if let Type::Map(..) = part {
-                this.maps.insert(path.to_owned());
+            match part {
+                Type::Map(..) => this.maps.insert(path.to_owned()),
+                Type::Object(_) => this.structs.insert(path.to_owned()),
+                Type::Enum(_) => this.enums.insert(path.to_owned()),
+                _ => false,
+            };
+            if let Type::Object(members) | Type::Enum(members) = part {
+                old_members.entry(path.to_owned()).or_default().extend(members);
             }
         });
-        new.walk(collection, &mut |path, part| this.add_new_part(path, part));
+        new.walk(collection, &mut |path, part| {
+            this.new_paths.insert(path.to_owned());
+            match part {
+                Type::Map(..) => this.maps.insert(path.to_owned()),
+                Type::Optional(_) => this.optional.insert(path.to_owned()),
+                _ => false,
+            };
+            if let Type::Object(members) | Type::Enum(members) = part {
+                let old = old_members.get(path).map(Vec::as_slice).unwrap_or_default();
+                members.iter().for_each(|member| this.add_aliases(path, member, old));
+            }
+        });
         this
     }
 
-    fn add_new_part(&mut self, path: &str, part: &'a Type) {
-        self.new_paths.insert(path.to_owned());
-        match part {
-            Type::Map(..) => {
-                self.maps.insert(path.to_owned());
+    /// An alias only renames a member if it does not merge two members of the old type.
+    fn add_aliases(&mut self, path: &str, member: &Field, old_members: &[&Field]) {
+        let sources = old_members.iter().filter(|old| old.shares_name_with(member));
+        let sources: BTreeSet<_> = sources.map(|old| &old.name).collect();
+        if !member.aliases.is_empty() && sources.len() <= 1 {
+            for name in member.names() {
+                let names = member.names().map(str::to_owned).collect();
+                self.aliases.insert(format!("{path}.{name}"), names);
             }
-            Type::Optional(_) => {
-                self.optional.insert(path.to_owned());
-            }
-            Type::OneOf(_) => self.has_union = true,
-            Type::Enum(variants) => {
-                for variant in variants.iter().filter(|variant| !variant.aliases.is_empty()) {
-                    let renamed = RenamedVariant { enum_path: path.to_owned(), declared: variant };
-                    self.renamed_variants.push(renamed);
-                }
-            }
-            _ => {}
         }
     }
 
     /// Returns the path of the member `name` of the JSON object at `path`.
     pub(crate) fn member_path(&self, path: &str, name: &str) -> DataPath {
-        if self.is_map(path) { format!("{path}.*") } else { format!("{path}.{name}") }
+        if self.maps.contains(path) { format!("{path}.*") } else { format!("{path}.{name}") }
     }
 
-    pub(crate) fn is_map(&self, path: &str) -> bool {
-        self.maps.contains(path)
-    }
-
-    pub(crate) fn is_in_new_type(&self, path: &str) -> bool {
-        self.new_paths.contains(path)
+    pub(crate) fn is_in_both_types(&self, path: &str) -> bool {
+        self.old_paths.contains(path) && self.new_paths.contains(path)
     }
 
     pub(crate) fn has_optional_fields(&self) -> bool {
         !self.optional.is_empty()
     }
 
-    /// Returns the parts of `old` that `new` lacks or has changed.
+    fn is_alias(&self, member_path: &str, name: &str) -> bool {
+        self.aliases.get(member_path).is_some_and(|names| names.iter().any(|own| own == name))
+    }
+
+    /// Returns the values of `old` that `new` lacks or has changed. A new field of a struct changes nothing.
     ///
-    /// `round_trip` is `new` after the old module has decoded and encoded it, or null if that is unknown. It reveals
-    /// defaults. For example, `old` has `"size":10`, and `new` lacks this field. If `round_trip` has `"size":10` again,
-    /// then 10 is the field's default, and nothing is lost.
-    pub(crate) fn compare(
+    /// A row that no function has converted has an `echo`: `new` as the old module reads it, or null if it cannot. For
+    /// example, `old` has `"size":10`, and `new` lacks this field. If the echo has `"size":10` again, then 10 is the
+    /// field's default, and nothing is lost.
+    pub(crate) fn changes<'v>(
         &self,
-        old: &Value,
-        new: &Value,
-        round_trip: &Value,
+        old: &'v Value,
+        new: &'v Value,
+        echo: Option<&Value>,
         path: &str,
-    ) -> Vec<Finding> {
+    ) -> Vec<Change<'v>> {
         match (old, new) {
-            (Value::Object(old), Value::Object(new)) => {
-                self.compare_fields(old, new, round_trip, path)
+            (Value::Object(old), Value::Object(new))
+                if echo.is_some() || !self.is_replaced(old, new, path) =>
+            {
+                self.changed_fields(old, new, echo, path)
             }
             (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
                 let mut found = Vec::new();
                 for (index, (old, new)) in old.iter().zip(new).enumerate() {
-                    found.extend(self.compare(old, new, &round_trip[index], path));
+                    found.extend(self.changes(old, new, echo.map(|echo| &echo[index]), path));
                 }
                 found
             }
-            _ if self.is_same_value(path, old, new) => Vec::new(),
-            _ => vec![Cause::Value { old: shown(old), new: shown(new) }.at(path)],
-        }
-    }
-
-    /// Returns true if the values are equal, or are two spellings of one number or variant.
-    fn is_same_value(&self, path: &str, old: &Value, new: &Value) -> bool {
-        match (old, new) {
-            (Value::Number(old), Value::Number(new)) => is_same_number(old, new),
-            (Value::String(old), Value::String(new)) => {
-                old == new || self.is_same_variant(path, old, new)
+            _ if old == new => Vec::new(),
+            (Value::Number(old), Value::Number(new)) if is_same_number(old, new) => Vec::new(),
+            (Value::String(old), Value::String(new))
+                if self.is_alias(&format!("{path}.{old}"), new) =>
+            {
+                Vec::new()
             }
-            _ => old == new,
+            _ => vec![Change { path: path.to_owned(), old: Some(old), new: Some(new) }],
         }
     }
 
-    /// Returns true if both names belong to one variant of the enum at `path`.
-    fn is_same_variant(&self, path: &str, old_name: &str, new_name: &str) -> bool {
-        self.renamed_variants.iter().any(|variant| {
-            let has_name = |wanted: &str| variant.declared.has_name(wanted);
-            variant.enum_path == path && has_name(old_name) && has_name(new_name)
-        })
+    /// Returns true if a map has other keys, or an enum another variant. Like a list of another length, it has then
+    /// changed as a whole.
+    fn is_replaced(&self, old: &Map<String, Value>, new: &Map<String, Value>, path: &str) -> bool {
+        (self.maps.contains(path) || self.enums.contains(path))
+            && (old.len() != new.len() || old.keys().any(|name| !new.contains_key(name)))
     }
 
-    fn compare_fields(
+    fn changed_fields<'v>(
         &self,
-        old: &Map<String, Value>,
-        new: &Map<String, Value>,
-        round_trip: &Value,
+        old: &'v Map<String, Value>,
+        new: &'v Map<String, Value>,
+        echo: Option<&Value>,
         path: &str,
-    ) -> Vec<Finding> {
+    ) -> Vec<Change<'v>> {
         let mut added: Vec<_> = new.iter().filter(|(name, _)| !old.contains_key(*name)).collect();
         let mut found = Vec::new();
-        for (name, old_value) in changed_fields(old, new) {
+        for (name, value) in old.iter().filter(|(name, value)| new.get(*name) != Some(*value)) {
             let field_path = self.member_path(path, name);
-            let round_trip = &round_trip[name];
-            if let Some(new_value) = new.get(name) {
-                found.extend(self.compare(old_value, new_value, round_trip, &field_path));
-                continue;
-            }
-            // `new` lacks the field. That is harmless if the value was a default, which a type may leave out.
-            if self.is_default(&field_path, old_value, round_trip) {
-                continue;
-            }
-            // It is also harmless if the field was renamed, so that an added field has its value.
-            let has_received_value = |(added_name, added_value): &(&String, &Value)| {
-                self.may_be_renamed(&field_path, path, added_name)
-                    && self.compare(old_value, added_value, round_trip, &field_path).is_empty()
+            let is_renamed = |(new_name, new_value): &(&String, &Value)| {
+                // Serde does not show the aliases inside some types.
+                let may_be_hidden_alias = echo.is_some()
+                    && *new_value == value
+                    && !self.new_paths.contains(&self.member_path(path, new_name));
+                may_be_hidden_alias || self.is_alias(&field_path, new_name)
             };
-            match added.iter().position(has_received_value) {
-                Some(index) => {
-                    // An added field can stand for only one old field.
-                    added.remove(index);
-                }
-                None => found.push(Cause::RemovedField.at(&field_path)),
+            let counterpart = new.get(name).or_else(|| {
+                let position = added.iter().position(is_renamed)?;
+                Some(added.remove(position).1)
+            });
+            let is_default = |echo: &Value| match echo {
+                Value::Object(fields) => fields.get(name) == Some(value),
+                _ => value.is_null(),
+            };
+            if let Some(counterpart) = counterpart {
+                let echo = echo.map(|echo| &echo[name]);
+                found.extend(self.changes(value, counterpart, echo, &field_path));
+            } else if !echo.is_some_and(is_default) {
+                found.push(Change { path: field_path, old: Some(value), new: None });
+            }
+        }
+        // An optional field that was missing has changed too if it gets a value.
+        for (name, value) in added {
+            let field_path = self.member_path(path, name);
+            let is_seen_by_old_type = match echo {
+                Some(echo) => !echo[name].is_null(),
+                None => !self.structs.contains(path) || self.old_paths.contains(&field_path),
+            };
+            if is_seen_by_old_type {
+                found.push(Change { path: field_path, old: None, new: Some(value) });
             }
         }
         found
-    }
-
-    /// Returns true if `value` is the default of the field at `path`. `round_trip` is as in [`Self::compare`].
-    fn is_default(&self, path: &str, value: &Value, round_trip: &Value) -> bool {
-        // A zero counts as omitted only if the new type certainly has the field. With a union, the path may belong to a
-        // different variant.
-        let is_omitted_zero = is_zero(value) && self.is_in_new_type(path) && !self.has_union;
-        is_empty(value) || value == round_trip || is_omitted_zero
-    }
-
-    /// If `remark` was renamed to `note`, the new type still has `remark`, as an alias. If the type does not even have
-    /// `note`, its description says nothing about this object, so `remark` may be an alias too.
-    fn may_be_renamed(&self, field_path: &str, object_path: &str, new_name: &str) -> bool {
-        self.is_in_new_type(field_path)
-            || !self.is_in_new_type(&self.member_path(object_path, new_name))
     }
 
     /// Returns the fields that an earlier module has left in `stored`: the old type ignores them, and the new type
@@ -238,80 +227,6 @@ impl<'a> ValueComparison<'a> {
         found
     }
 
-    /// Returns the fields of `old` whose values a migration or an upgrade has not carried into `new`.
-    ///
-    /// A conversion may change values in any way, so this is a heuristic. It reports a field that is now missing or
-    /// null, except in these cases:
-    ///
-    /// - Another field now contains its value.
-    /// - `is_excused` returns true for its path and value.
-    /// - The field is missing, and its value was zero.
-    pub(crate) fn vanished(
-        &self,
-        old: &Value,
-        new: &Value,
-        path: &str,
-        is_excused: &dyn Fn(&str, &Value) -> bool,
-    ) -> VanishedFields {
-        match (old, new) {
-            (Value::Object(old), Value::Object(new)) => {
-                self.vanished_fields(old, new, path, is_excused)
-            }
-            (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
-                let mut vanished = VanishedFields::default();
-                for (old, new) in old.iter().zip(new) {
-                    vanished.append(self.vanished(old, new, path, is_excused));
-                }
-                vanished
-            }
-            _ => VanishedFields::default(),
-        }
-    }
-
-    fn vanished_fields(
-        &self,
-        old: &Map<String, Value>,
-        new: &Map<String, Value>,
-        path: &str,
-        is_excused: &dyn Fn(&str, &Value) -> bool,
-    ) -> VanishedFields {
-        let gained = gained_fields(old, new);
-        // The gained fields that contain the value of an old field.
-        let mut receivers = BTreeSet::new();
-        let mut removed = Vec::new();
-        let mut vanished = VanishedFields::default();
-        for (name, old_value) in changed_fields(old, new).filter(|(_, value)| !is_empty(value)) {
-            let field_path = self.member_path(path, name);
-            let new_value = new.get(name).unwrap_or(&Value::Null);
-            // Look inside a field that still has a value. A missing key of a map is no loss, because these keys
-            // are data, which a conversion may remove.
-            if !new_value.is_null() || self.is_map(path) {
-                vanished.append(self.vanished(old_value, new_value, &field_path, is_excused));
-                continue;
-            }
-            // The value has vanished from this field.
-            if let Some(receiver) = field_containing(&gained, old_value) {
-                receivers.insert(receiver);
-                continue;
-            }
-            if is_excused(&field_path, old_value) {
-                continue;
-            }
-            let is_set_to_null = new.contains_key(name);
-            if is_set_to_null {
-                vanished.forgotten.push(Cause::Forgotten.at(&field_path));
-            } else if !is_zero(old_value) {
-                removed.push(field_path);
-            }
-        }
-        if removed.len() > count_replacements(old, &gained, &receivers) {
-            vanished.forgotten.extend(removed.iter().map(|path| Cause::Forgotten.at(path)));
-        } else {
-            vanished.replaced.extend(removed);
-        }
-        vanished
-    }
-
     /// Returns the optional fields of the new type in which `stored` has null. The TypeScript library of 0.1.2 stored
     /// `undefined` as null, so such a value may now be misread.
     pub(crate) fn undefined(&self, stored: &Value, path: &str) -> Vec<Finding> {
@@ -330,48 +245,6 @@ impl<'a> ValueComparison<'a> {
     }
 }
 
-/// The name and the value of a field in a JSON object.
-type JsonField<'v> = (&'v String, &'v Value);
-
-/// Returns the fields of `old` that `new` lacks or has changed.
-fn changed_fields<'v>(
-    old: &'v Map<String, Value>,
-    new: &Map<String, Value>,
-) -> impl Iterator<Item = JsonField<'v>> {
-    old.iter().filter(|(name, value)| new.get(*name) != Some(*value))
-}
-
-/// Returns the fields of `new` that have a value which they did not have in `old`.
-fn gained_fields<'v>(old: &Map<String, Value>, new: &'v Map<String, Value>) -> Vec<JsonField<'v>> {
-    new.iter().filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value)).collect()
-}
-
-/// Returns the name of the first field that contains `part`.
-fn field_containing<'v>(fields: &[JsonField<'v>], part: &Value) -> Option<&'v String> {
-    fields.iter().find(|(_, value)| contains(value, part)).map(|(name, _)| *name)
-}
-
-/// Counts the gained fields that may be a removed field in a new form, like `euros` for `cents`. Such a field is not
-/// in `old`, and has received no old value.
-fn count_replacements(
-    old: &Map<String, Value>,
-    gained: &[JsonField<'_>],
-    receivers: &BTreeSet<&String>,
-) -> usize {
-    gained.iter().filter(|(name, _)| !old.contains_key(*name) && !receivers.contains(name)).count()
-}
-
-/// Returns true if `part` is in `whole`, at any depth, or as a substring.
-fn contains(whole: &Value, part: &Value) -> bool {
-    match (whole, part) {
-        _ if whole == part => true,
-        (Value::String(whole), Value::String(part)) => whole.contains(part),
-        (Value::Array(items), _) => items.iter().any(|item| contains(item, part)),
-        (Value::Object(fields), _) => fields.values().any(|field| contains(field, part)),
-        _ => false,
-    }
-}
-
 /// `1` equals `1.0`, but a float does not equal an integer that it has rounded.
 fn is_same_number(one: &Number, other: &Number) -> bool {
     match (one.as_i128(), other.as_i128()) {
@@ -382,5 +255,54 @@ fn is_same_number(one: &Number, other: &Number) -> bool {
             let fits_a_float = integer as f64 as i128 == integer;
             fits_a_float && one.as_f64() == other.as_f64()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Compares two rows of `users` that have these fields.
+    fn changed_paths(fields: [Value; 2], rows: [Value; 2], echo: Option<&Value>) -> Vec<DataPath> {
+        let [old_type, new_type]: [Type; 2] =
+            fields.map(|fields| serde_json::from_value(json!({ "fields": fields })).unwrap());
+        let values = ValueComparison::new("users", &old_type, &new_type);
+        let changes = values.changes(&rows[0], &rows[1], echo, "users");
+        changes.into_iter().map(|change| change.path).collect()
+    }
+
+    #[test]
+    fn removed_empty_value_is_kept_only_if_it_is_the_default() {
+        let fields = json!([[["limit"], { "optional": "u32" }], [["roles"], { "list": "string" }]]);
+        let row = json!({ "limit": null, "roles": [] });
+        let removed = |echo: &Value| {
+            changed_paths([fields.clone(), json!([])], [row.clone(), json!({})], Some(echo))
+        };
+        assert_eq!(removed(&row), [""; 0]);
+        let defaults = json!({ "limit": 10, "roles": ["read"] });
+        assert_eq!(removed(&defaults), ["users.limit", "users.roles"]);
+    }
+
+    #[test]
+    fn conversion_may_fill_only_a_new_field() {
+        let old = json!([[["nick"], { "optional": "string" }]]);
+        let new = json!([[["nick"], "string"], [["tier"], "u32"]]);
+        let rows = [json!({}), json!({ "nick": "ann", "tier": 1 })];
+        assert_eq!(changed_paths([old, new], rows, None), ["users.nick"]);
+    }
+
+    #[test]
+    fn alias_renames_a_variant_unless_it_merges_two() {
+        let state = |variants: Value| json!([[["state"], { "variants": variants }]]);
+        let new = state(json!([[["active", "blocked"], "null"]]));
+        let changed_from = |old: Value| {
+            let rows = [json!({ "state": "blocked" }), json!({ "state": "active" })];
+            changed_paths([state(old), new.clone()], rows, Some(&Value::Null))
+        };
+        assert_eq!(changed_from(json!([[["blocked"], "null"]])), [""; 0]);
+        let both = json!([[["active"], "null"], [["blocked"], "null"]]);
+        assert_eq!(changed_from(both), ["users.state"]);
     }
 }

@@ -25,7 +25,6 @@ use crate::trial::TRIAL_INDEX;
 const DESCRIBE_TYPES: u8 = 16;
 pub(crate) const REWRITE_VALUES: u8 = 17;
 const SHOW_KEY: u8 = 18;
-const REWRITE_IN_OWN_VERSION: u8 = 20;
 
 /// In a response, this length stands for a value that the module cannot read.
 const UNREADABLE: u32 = u32::MAX;
@@ -111,17 +110,18 @@ pub(crate) struct Side<'a> {
     pub(crate) collection: &'a Collection,
 }
 
-impl PartialEq for Side<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.module, other.module) && std::ptr::eq(self.collection, other.collection)
-    }
-}
-
 impl Side<'_> {
+    /// Like [`Version::rewrite`]. If the module fails, the result has no values.
+    pub(crate) fn rewrite<'v>(
+        self,
+        values: impl Iterator<Item = &'v [u8]>,
+    ) -> Result<Rewritten, Fault> {
+        Ok(self.module.rewrite(self.collection, values)?.unwrap_or_default())
+    }
+
     /// Like [`Version::rewrite`], for one value. Returns `None` if the module fails, or cannot read the value.
     pub(crate) fn rewrite_one(self, value: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        let rewritten = self.module.rewrite(self.collection, [value].into_iter())?;
-        Ok(rewritten.and_then(|Rewritten(mut values)| values.pop().flatten()))
+        Ok(self.rewrite([value].into_iter())?.0.pop().flatten())
     }
 }
 
@@ -181,41 +181,32 @@ impl<'a> Version<'a> {
         collection: &Collection,
         values: impl Iterator<Item = &'v [u8]>,
     ) -> Result<Option<Rewritten>, Fault> {
-        self.rewrite_with(REWRITE_VALUES, collection, &values.collect::<Vec<_>>())
+        self.rewrite_batch(collection, &values.collect::<Vec<_>>())
     }
 
-    /// Like [`Version::rewrite`], but runs no upgrade. So the result shows what an upgrade would get as its input.
-    pub(crate) fn rewrite_in_own_version<'v>(
+    fn rewrite_batch(
         &self,
-        collection: &Collection,
-        values: impl Iterator<Item = &'v [u8]>,
-    ) -> Result<Option<Rewritten>, Fault> {
-        // A collection at version 1 has no upgrades, so the ordinary call does the same.
-        let tag = if collection.version() > 1 { REWRITE_IN_OWN_VERSION } else { REWRITE_VALUES };
-        self.rewrite_with(tag, collection, &values.collect::<Vec<_>>())
-    }
-
-    fn rewrite_with(
-        &self,
-        tag: u8,
         collection: &Collection,
         values: &[&[u8]],
     ) -> Result<Option<Rewritten>, Fault> {
+        if values.is_empty() {
+            return Ok(Some(Rewritten::default()));
+        }
         let mut body = self.encoded_position(collection);
         for value in values {
             // A value has at most 8 MiB.
             body.extend_from_slice(&(value.len() as u32).to_le_bytes());
             body.extend_from_slice(value);
         }
-        if let Some(response) = self.ask(tag, &body, values.len())? {
+        if let Some(response) = self.ask(REWRITE_VALUES, &body, values.len())? {
             return Ok(Rewritten::parse(&response, values.len()));
         }
-        if values.len() <= 1 {
+        if values.len() == 1 {
             return Ok(None);
         }
         let mut whole = Rewritten::default();
         for part in smaller_batches(values) {
-            let Some(rewritten) = self.rewrite_with(tag, collection, part)? else {
+            let Some(rewritten) = self.rewrite_batch(collection, part)? else {
                 return Ok(None);
             };
             whole.0.extend(rewritten.0);

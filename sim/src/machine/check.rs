@@ -13,8 +13,8 @@ use quorate_core::records::NotActivated;
 use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::{query, stored_modules};
 use quorate_upgrade::{
-    Activation, Check, Findings, Objection, Rebuild, Scope, StepLengths, Supervisor, TrialState,
-    Unreadable, WrittenCollections, unrun_migrations,
+    Activation, Check, Comparison, Findings, Objection, Rebuild, Reversed, Scope, StepLengths,
+    Supervisor, TrialState, Unreadable, WrittenCollections, into_verdict, unrun_migrations,
 };
 
 use super::SimMachine;
@@ -23,13 +23,13 @@ use crate::failure::{Problem, StartError};
 use crate::library::Library;
 use crate::notes::Note;
 
-struct StateCopy {
+pub(super) struct StateCopy {
     state: RefCell<Arc<InMemoryState>>,
-    written: RefCell<BTreeSet<Vec<u8>>>,
+    pub(super) written: RefCell<BTreeSet<Vec<u8>>>,
 }
 
 impl StateCopy {
-    fn of(state: &Arc<InMemoryState>) -> Self {
+    pub(super) fn of(state: &Arc<InMemoryState>) -> Self {
         Self { state: RefCell::new(Arc::clone(state)), written: RefCell::default() }
     }
 }
@@ -101,20 +101,23 @@ impl SimMachine {
             written: &trial.written,
             scope: Scope::Deployment,
             rebuild: &Rebuild::NONE,
+            reversed: &Reversed::new(),
             supervisor: &self.supervisor(),
         };
-        let mut findings = check.run()?;
-        if let Some(findings) = &mut findings {
-            check.check_way_back(&copy, &|| Ok(()), findings)?;
-            let unrun = unrun_migrations(&*before, &*self.library, new, &manifest)?;
-            findings.comparison.objections.extend(unrun);
+        let mut findings = check.run(&copy)?;
+        if let Some(Findings { comparison, .. }) = &mut findings {
+            let mut objections = std::mem::take(&mut comparison.objections);
+            objections.extend(unrun_migrations(&*before, &*self.library, new, &manifest)?);
+            comparison.objections = into_verdict(objections);
         } else if !stored_modules::is_data_empty(&*before)? {
             self.require_consent(&[Objection::of_missing_check()])?;
         }
         let rebuild = match self.require_pass(findings) {
             Ok(Some(findings)) => {
-                let accepted = findings.comparison.objections.iter().map(Objection::to_string);
-                self.upgrade_warnings = accepted.chain(findings.comparison.warnings).collect();
+                let Comparison { objections, dropped, warnings, .. } = findings.comparison;
+                let accepted = objections.iter().map(Objection::to_string);
+                let dropped = dropped.iter().map(|dropped| format!("dropped {dropped}"));
+                self.upgrade_warnings = accepted.chain(dropped).chain(warnings).collect();
                 findings.rebuild
             }
             // A test can go on with unreadable data, as after `--skip-data-check`. `check_all_data` reports it.
@@ -126,8 +129,8 @@ impl SimMachine {
         Ok(described)
     }
 
-    /// Returns the accepted objections to the last upgrade, and the warnings of its check, as `quorate module deploy`
-    /// prints them.
+    /// Returns the accepted objections to the last upgrade, the data that it has dropped, and the warnings of its check,
+    /// as `quorate module deploy` prints them.
     #[must_use]
     pub fn upgrade_warnings(&self) -> &[String] {
         &self.upgrade_warnings
@@ -161,9 +164,10 @@ impl SimMachine {
             written: &WrittenCollections::default(),
             scope: Scope::Everything,
             rebuild: &Rebuild::NONE,
+            reversed: &Reversed::new(),
             supervisor: &self.supervisor(),
         };
-        self.require_pass(check.run_without_invariants()?).map(drop)
+        self.require_pass(check.read()?).map(drop)
     }
 
     pub(super) fn supervisor(&self) -> Arc<dyn Supervisor> {

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 
 use quorate_core::context::MODULE_DATA;
+use quorate_core::key::Key;
 use quorate_core::keys;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleLimits, Modules as _};
 use quorate_core::records::{ActiveModule, Record as _};
-use quorate_core::state::StateView;
+use quorate_core::state::{StateView, Value};
 use quorate_core::stored_modules::hash_of;
 use quorate_engine::{Config, Engine};
 use quorate_sim::Sim;
-use quorate_upgrade::{Check, DataChanges, Rebuild, Scope, Supervisor, WrittenCollections};
+use quorate_upgrade::{
+    Check, DataChanges, Rebuild, Reversed, Scope, Supervisor, TrialState, WrittenCollections,
+};
 
 use crate::released_modules::read;
 
@@ -20,6 +23,19 @@ struct OneThread;
 impl Supervisor for OneThread {
     fn last_panic(&self) -> Option<String> {
         None
+    }
+}
+
+/// A check of later writes needs no copy of the trial.
+struct NoCopy;
+
+impl TrialState for NoCopy {
+    fn view(&self) -> Arc<dyn StateView> {
+        unreachable!()
+    }
+
+    fn write(&self, _: impl IntoIterator<Item = (impl Into<Key>, Option<Value>)>) {
+        unreachable!()
     }
 }
 
@@ -63,9 +79,10 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
             written: &WrittenCollections::default(),
             scope,
             rebuild: &Rebuild::NONE,
+            reversed: &Reversed::new(),
             supervisor: &(Arc::new(OneThread) as Arc<dyn Supervisor>),
         };
-        check.run().unwrap().unwrap().unreadable.map(|unreadable| unreadable.error)
+        check.run(&NoCopy).unwrap().unwrap().unreadable.map(|unreadable| unreadable.error)
     };
     assert_eq!(error_in(earlier.clone(), Scope::LaterWrites(&changes)), None);
     assert!(error_in(without_row, Scope::LaterWrites(&changes)).unwrap().contains("by-day"));

@@ -89,8 +89,8 @@ async fn sum_stays_while_the_mirror_the_database_and_a_leader_are_killed_during_
     check_sums(&postgres, 1, 2).await;
     let mut deploy =
         cluster.quorate_command(&["--yes", "--timeout", "5m", "module", "deploy", &in_cents]);
-    // The row upgrade replaces each unit.
-    deploy.arg("--accept=accounts.unit");
+    // The row upgrade has no way back.
+    deploy.args(["--accept=accounts.amount", "--accept=accounts.unit"]);
     let deployment = thread::spawn(move || succeed(&mut deploy));
     check_sums(&postgres, 100, 0).await;
     deployment.join().unwrap();

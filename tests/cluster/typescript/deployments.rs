@@ -40,7 +40,7 @@ export default defineModule({
 
 const FORGETFUL_MIGRATION: &str = "  stateVersion: 2,
   migrateFrom: {
-    1: (cx) => invoices.migrate(cx, Invoice, ({ cents, tags }) => ({ cents, isVoid: true, tags })),
+    1: (cx) => invoices.migrate(cx, Invoice, ({ cents, isVoid, tags }) => ({ cents, isVoid, tags })),
   },
   commands: {";
 

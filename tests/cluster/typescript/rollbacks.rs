@@ -66,7 +66,7 @@ impl<'a> Sequence<'a> {
         self.design.0.push(change);
         self.build();
         let mut consent = Vec::new();
-        if change.rounds() {
+        if change.is_one_way() {
             let deploy = ["module", "deploy", "target/counter.wasm", "--wait=10m", "--yes"];
             let (code, said) = run(&mut self.quorate(&deploy));
             assert_eq!(code, Some(6), "{}\n{said}", self.case());

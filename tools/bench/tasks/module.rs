@@ -44,7 +44,7 @@ pub struct Mail {
 //+cents struct InEuros { email: String, name: String, city: String, note: Note, euros: u64 }
 //+cents const CENTS: Upgrade<InEuros, Customer> = Upgrade::new(2, |InEuros { email, name, city, note, euros }| {
 //+cents     Customer { email, name, city, note, cents: 100 * euros }
-//+cents });
+//+cents }).back(|Customer { email, name, city, note, cents }| InEuros { email, name, city, note, euros: cents / 100 });
 
 type By<Field> = Index<Field, Id, Customer>;
 const BY_EMAIL: By<String> = Index::unique("by-email", |row| Some(row.email.clone()));

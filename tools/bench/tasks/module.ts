@@ -20,7 +20,7 @@ const Customer = InEuros; //-cents
 //+cents const Customer = t.object({ ...details, cents: t.uint() });
 
 const customers = table("customers", Id, Customer)
-  //+cents .upgrade(2, InEuros, ({ email, name, city, note, euros }) => ({ email, name, city, note, cents: 100 * euros }))
+  //+cents .upgrade(2, InEuros, ({ email, name, city, note, euros }) => ({ email, name, city, note, cents: 100 * euros }), { back: ({ email, name, city, note, cents }) => ({ email, name, city, note, euros: cents / 100 }) })
   //+staged .index("byName", t.string(), (row) => row.name, { staged: true })
   //+by-name .index("byName", t.string(), (row) => row.name)
   //+by-cents .index("byCents", t.uint(), (row) => row.cents)

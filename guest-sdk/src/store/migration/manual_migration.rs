@@ -74,7 +74,9 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// #     #[query]
     /// #     fn score(cx: &ReadContext) -> Result<Option<Score>> { SCORES.get(cx, "ann") }
     /// }
-    /// # let mut sim = Sim::native::<Old>().upgrade_to::<Scores>(&[]).unwrap();
+    /// # let mut sim = Sim::native::<Old>();
+    /// # sim.accept_change("scores");
+    /// # let mut sim = sim.upgrade_to::<Scores>(&[]).unwrap();
     /// # assert_eq!(sim.score(), Ok(Some(Score { points: 5, games: 1 })));
     /// ```
     ///

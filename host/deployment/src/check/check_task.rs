@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_admin_api::{CheckProgress, CheckStage};
+use quorate_admin_api::{CheckProgress, CheckStage, Objection};
 use quorate_core::module::ModuleHash;
 use quorate_core::records::ActiveModule;
 use quorate_runtime::drive::Instant;
@@ -75,8 +75,8 @@ struct TaskState {
     verdict: Option<Result<DataVerdict, Error>>,
     /// The objections that the types prove without any row. This verdict can only refuse.
     early_verdict: Option<DataVerdict>,
-    /// The names of the objections for which the last request was refused.
-    refused: Vec<String>,
+    /// The objections for which the last request was refused.
+    refused: Vec<Objection>,
     started_at: Instant,
     /// A request has fetched the verdict.
     is_delivered: bool,
@@ -97,7 +97,7 @@ struct WaitingActivation {
 impl TaskState {
     /// Returns true if a request accepts all that the previous one was refused for.
     fn answers_refusal(&self, terms: &Terms) -> bool {
-        !self.refused.is_empty() && self.refused.iter().all(|name| terms.accepted.contains(name))
+        !self.refused.is_empty() && self.refused.iter().all(|one| one.is_accepted(&terms.accepted))
     }
 }
 
@@ -142,11 +142,11 @@ impl CheckTask {
         self.changes.require_consent(verdict, terms).is_ok()
     }
 
-    /// Returns the names of the objections that `terms` do not accept.
-    fn refused(&self, verdict: &DataVerdict, terms: &Terms) -> Vec<String> {
-        let names =
-            self.changes.verdict(verdict, terms).into_iter().map(|objection| objection.name);
-        names.filter(|name| !terms.accepted.contains(name)).collect()
+    /// Returns the objections that `terms` do not accept.
+    fn refused(&self, verdict: &DataVerdict, terms: &Terms) -> Vec<Objection> {
+        let mut objections = self.changes.verdict(verdict, terms);
+        objections.retain(|objection| !objection.is_accepted(&terms.accepted));
+        objections
     }
 
     /// Returns true if a new check of the subject `other` may end this check, because nobody needs it any more.
@@ -283,7 +283,7 @@ impl CheckTask {
 
 #[cfg(test)]
 mod tests {
-    use quorate_admin_api::{Objection, ObjectionKind};
+    use quorate_admin_api::ObjectionKind;
     use quorate_core::stored_modules::hash_of;
     use quorate_runtime::drive::Driver;
 

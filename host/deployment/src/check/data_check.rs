@@ -7,12 +7,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause, Objection};
 use quorate_core::entry::Operation;
-use quorate_core::state::{Fault, StateView};
+use quorate_core::key::Key;
+use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::stored_modules::is_data_empty;
 use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_storage::disk::Disk;
 use quorate_upgrade::{
-    Check, Findings, Rebuild, Scope, Stage, Supervisor, TrialState as _, WrittenCollections,
+    Check, Findings, Rebuild, Reversed, Scope, Stage, Supervisor, TrialState, WrittenCollections,
 };
 
 use super::candidate::{CompiledCandidate, Watcher};
@@ -37,6 +39,31 @@ pub(crate) struct CheckedData<'a> {
     pub(crate) written: &'a WrittenCollections,
     pub(crate) scope: Scope<'a>,
     pub(crate) rebuild: &'a Rebuild,
+    pub(crate) reversed: &'a Reversed,
+}
+
+/// The copy on which a check converts the data back.
+struct CopyForWayBack<'a> {
+    state: ScratchState,
+    /// `None` if the copy must stay in memory.
+    disk: Option<&'a Arc<dyn Disk>>,
+}
+
+impl TrialState for CopyForWayBack<'_> {
+    fn view(&self) -> Arc<dyn StateView> {
+        self.state.view()
+    }
+
+    fn write(&self, writes: impl IntoIterator<Item = (impl Into<Key>, Option<Value>)>) {
+        self.state.write(writes);
+    }
+
+    fn make_room(&self) -> Result<(), Fault> {
+        match self.disk {
+            Some(disk) if self.state.is_large() => self.state.move_to_disk(disk),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl CompiledCandidate<'_> {
@@ -53,18 +80,12 @@ impl CompiledCandidate<'_> {
     ///
     /// The check of a way back changes the copy, except in a dry run, which goes on with it.
     pub(crate) fn check_data(&self, data: CheckedData<'_>) -> Result<Option<Findings>, Error> {
-        let is_dry_run = matches!(data.scope, Scope::Everything);
-        let copy = if is_dry_run { ScratchState::new(data.copy.view()) } else { data.copy.clone() };
-        let make_room = || {
-            if copy.is_large() && !is_dry_run { copy.move_to_disk(&self.deps.disk) } else { Ok(()) }
+        let copy = if matches!(data.scope, Scope::Everything) {
+            CopyForWayBack { state: ScratchState::new(data.copy.view()), disk: None }
+        } else {
+            CopyForWayBack { state: data.copy.clone(), disk: Some(&self.deps.disk) }
         };
-        let findings = self.with_check(data, |check| {
-            let mut findings = check.run()?;
-            if let Some(findings) = &mut findings {
-                check.check_way_back(&copy, &make_room, findings)?;
-            }
-            Ok::<_, Fault>(findings)
-        })?;
+        let findings = self.with_check(data, |check| check.run(&copy))?;
         if self.is_cancelled() { Err(Error::Busy) } else { Ok(findings) }
     }
 
@@ -90,6 +111,7 @@ impl CompiledCandidate<'_> {
             complete: findings.is_complete,
             unlisted: findings.unknown.iter().cloned().collect(),
             invariants: findings.valid_invariants.iter().map(|valid| valid.name.clone()).collect(),
+            dropped: findings.comparison.dropped.clone(),
             warnings: findings.comparison.warnings.clone(),
             ..DataCheckReport::default()
         };
@@ -110,7 +132,7 @@ impl CompiledCandidate<'_> {
         data: CheckedData<'_>,
         work: impl FnOnce(Check<'_>) -> T,
     ) -> T {
-        let CheckedData { copy, written, scope, rebuild } = data;
+        let CheckedData { copy, written, scope, rebuild, reversed } = data;
         let is_catching_up = matches!(scope, Scope::LaterWrites(_) | Scope::BeforeMigration(_));
         let supervisor: Arc<dyn Supervisor> = Arc::new(NodeSupervisor {
             driver: self.deps.driver.clone(),
@@ -131,6 +153,7 @@ impl CompiledCandidate<'_> {
             written,
             scope,
             rebuild,
+            reversed,
             supervisor: &supervisor,
         })
     }

@@ -11,8 +11,9 @@
 //! 4. During the last round, the gateway holds back all proposals. The check passes this *hold* on to the activation,
 //!    which is proposed first. So the new module gets exactly the data that was checked.
 //!
-//! If a round finds a problem, the check goes back to step 1, because only a full pass gives a verdict. [`Recheck`] has
-//! the cases in which steps 3 and 4 cannot work key by key.
+//! If a round has an objection that the request does not accept, the activation is refused. If it finds something that
+//! concerns the other rows too, the check goes back to step 1. [`Recheck`] has the cases in which steps 3 and 4 cannot
+//! work key by key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use quorate_core::result::Response;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::{keys, query};
 use quorate_gateway::{ProposalHold, ProposalRefused};
-use quorate_upgrade::{Activation, FilledFields, Rebuild, Scope, WrittenCollections, background};
+use quorate_upgrade::{Activation, Rebuild, Reversed, Scope, WrittenCollections, background};
 use tokio::task::yield_now;
 
 use super::candidate::{Candidate, CompiledCandidate, Watcher};
@@ -60,6 +61,7 @@ struct FullPass {
     checked: Arc<PastData>,
     written: WrittenCollections,
     rebuild: Rebuild,
+    reversed: Reversed,
 }
 
 /// Says how a round covers the writes that came after the full pass.
@@ -69,9 +71,8 @@ enum Recheck {
     ChangedKeys,
     /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
-    /// The migration is too long to try again. The rounds check the collections and indexes that it leaves alone.
-    /// In the others, they look for a field that no row of the trial had filled, and try a way back on the changed rows.
-    Unmigrated { tried: FilledFields },
+    /// The migration is too long to try again. The rounds try it only on the changed rows.
+    Unmigrated,
     /// The operator must accept that the module cannot check its data. So there are no rounds and no hold.
     Nothing,
 }
@@ -81,7 +82,7 @@ enum Round {
     Passed {
         changed_keys: usize,
     },
-    /// The round has found a problem, or the changed keys are not known.
+    /// The round has found something that concerns all rows, or the changed keys are not known.
     NeedsFullPass,
 }
 
@@ -142,8 +143,9 @@ impl<'a> FullCheck<'a> {
         let compiled = CompiledCandidate::new(deps, candidate, watcher.clone()).await?;
         let check = Self { deps, task, watcher };
         let mut rebuild = Rebuild::NONE;
+        let mut reversed = Reversed::new();
         for _ in 0..FULL_PASSES_MAX {
-            let mut pass = check.full_pass(&compiled, rebuild).await?;
+            let mut pass = check.full_pass(&compiled, rebuild, &reversed).await?;
             task.publish(pass.verdict.clone());
             let terms = check.wait_for_activation().await?;
             task.changes.require_consent(&pass.verdict, &terms)?;
@@ -153,7 +155,7 @@ impl<'a> FullCheck<'a> {
             if let Some(hold) = check.check_later_writes(&compiled, &mut pass, &terms).await? {
                 task.publish(pass.verdict.clone());
                 let warnings =
-                    pass.verdict.report.map(|report| report.warnings).unwrap_or_default();
+                    pass.verdict.report.map(|report| report.remarks()).unwrap_or_default();
                 let verification = pass.verdict.verification;
                 return Ok(Permit {
                     hold: Some(hold),
@@ -163,6 +165,7 @@ impl<'a> FullCheck<'a> {
                 });
             }
             rebuild = pass.rebuild;
+            reversed = pass.reversed;
         }
         Err(Error::CheckUnfinished("commands keep changing what it has checked"))
     }
@@ -178,11 +181,12 @@ impl<'a> FullCheck<'a> {
     }
 
     /// Step 1: tries the activation on a copy of the newest state, and checks the data of that copy. `rebuild` has the
-    /// indexes that are already known to differ.
+    /// indexes that are already known to differ, and `reversed` the collections that are known to need the way back.
     async fn full_pass(
         &self,
         compiled: &CompiledCandidate<'_>,
         rebuild: Rebuild,
+        reversed: &Reversed,
     ) -> Result<FullPass, Error> {
         loop {
             let checked = self.deps.history.remember();
@@ -191,7 +195,7 @@ impl<'a> FullCheck<'a> {
                 Trial::Succeeded(copy) => {
                     let steps = copy.pause.steps;
                     // This drops the copy, whose file the next copies need.
-                    let pass = self.check_copy(compiled, checked, copy, rebuild).await?;
+                    let pass = self.check_copy(compiled, checked, copy, rebuild, reversed).await?;
                     let make_room = |copy: &ScratchState| self.move_to_disk_if_large(copy);
                     return match compiled.compare_step_lengths(steps, make_room)? {
                         Some(why) => Err(refusal(compiled, &why)),
@@ -235,6 +239,7 @@ impl<'a> FullCheck<'a> {
             written: &written,
             scope: Scope::Deployment,
             rebuild: &Rebuild::Unproven,
+            reversed: &Reversed::new(),
         };
         let unreadable = compiled.check_data(data)?.and_then(|findings| findings.unreadable);
         Ok(unreadable.map(|row| ActivationFailure {
@@ -335,6 +340,7 @@ impl<'a> FullCheck<'a> {
         checked: Arc<PastData>,
         copy: TriedCopy,
         rebuild: Rebuild,
+        reversed: &Reversed,
     ) -> Result<FullPass, Error> {
         let TriedCopy { state, written, mut pause } = copy;
         checked.release_view();
@@ -346,7 +352,8 @@ impl<'a> FullCheck<'a> {
             }
             _ => Scope::Deployment,
         };
-        let data = CheckedData { copy: &state, written: &written, scope, rebuild: &rebuild };
+        let data =
+            CheckedData { copy: &state, written: &written, scope, rebuild: &rebuild, reversed };
         let is_small = is_small(&state)?;
         if !is_small {
             let objections = compiled.with_check(data, |check| check.compare_types())?;
@@ -363,7 +370,14 @@ impl<'a> FullCheck<'a> {
             // Without an objection there is no data, but a command can write some before the activation.
             let recheck =
                 if verdict.objections.is_empty() { Recheck::Everything } else { Recheck::Nothing };
-            return Ok(FullPass { verdict, recheck, checked, written, rebuild: Rebuild::Unproven });
+            return Ok(FullPass {
+                verdict,
+                recheck,
+                checked,
+                written,
+                rebuild: Rebuild::Unproven,
+                reversed: Reversed::new(),
+            });
         };
         // Only one copy at a time can move to the disk.
         drop(state);
@@ -383,11 +397,10 @@ impl<'a> FullCheck<'a> {
         } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
             Recheck::Everything
         } else {
-            let copy = ScratchState::new(checked.clone());
-            let data = CheckedData { copy: &copy, written: &written, scope, rebuild: &rebuild };
-            Recheck::Unmigrated { tried: compiled.with_check(data, |check| check.filled_fields())? }
+            Recheck::Unmigrated
         };
-        Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild })
+        let reversed = reversed | &findings.comparison.reversed;
+        Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild, reversed })
     }
 
     /// Step 2: waits until an activation asks for the permission to be proposed, and returns its terms.
@@ -413,7 +426,7 @@ impl<'a> FullCheck<'a> {
         terms: &Terms,
     ) -> Result<Option<ProposalHold>, Error> {
         // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
-        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated { .. }) {
+        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated) {
             let has_caught_up = self.catch_up(compiled, pass, terms).await?;
             if !has_caught_up {
                 return Ok(None);
@@ -489,7 +502,8 @@ impl<'a> FullCheck<'a> {
         else {
             return Ok(false);
         };
-        *pass = self.check_copy(compiled, newest, copy, pass.rebuild.clone()).await?;
+        *pass =
+            self.check_copy(compiled, newest, copy, pass.rebuild.clone(), &pass.reversed).await?;
         Ok(self.task.passes(&pass.verdict, terms))
     }
 
@@ -503,30 +517,32 @@ impl<'a> FullCheck<'a> {
         newest.release_view();
         let Some(changes) = pass.checked.changes() else { return Ok(Round::NeedsFullPass) };
         let scope = match pass.recheck {
-            Recheck::Unmigrated { .. } => Scope::BeforeMigration(&changes),
+            Recheck::Unmigrated => Scope::BeforeMigration(&changes),
             _ => Scope::LaterWrites(&changes),
         };
         let copy = ScratchState::new(newest.clone());
-        let data =
-            CheckedData { copy: &copy, written: &pass.written, scope, rebuild: &pass.rebuild };
-        if let Recheck::Unmigrated { tried } = &pass.recheck
-            && !tried.cover(&compiled.with_check(data, |check| check.filled_fields())?)
-        {
-            return Ok(Round::NeedsFullPass);
-        }
+        let data = CheckedData {
+            copy: &copy,
+            written: &pass.written,
+            scope,
+            rebuild: &pass.rebuild,
+            reversed: &pass.reversed,
+        };
         let Some(findings) = compiled.check_data(data)? else { return Ok(Round::NeedsFullPass) };
         let verdict = compiled.data_verdict(Some(&findings), &*newest, pass.verdict.pause)?;
+        // If a collection needs the way back only now, that must also return its other rows.
+        let is_newly_reversed = !findings.comparison.reversed.is_subset(&pass.reversed);
         pass.checked = newest;
         pass.rebuild = findings.rebuild;
-        // A way back that is tried on some rows can differ from that on all. A full pass would then never confirm it.
-        if is_way_back(compiled.candidate) && findings.unreadable.is_none() && findings.is_complete
-        {
-            self.task.changes.require_consent(&verdict, terms)?;
-        }
-        if findings.needs_new_trial || !self.task.passes(&verdict, terms) {
+        pass.reversed.extend(findings.comparison.reversed);
+        pass.written.advance(&findings.comparison.late_writes);
+        let is_checked = findings.unreadable.is_none() && findings.is_complete;
+        if !is_checked || findings.needs_new_trial || is_newly_reversed {
             return Ok(Round::NeedsFullPass);
         }
+        // A name may have become ambiguous, so the consent must cover the earlier objections and the new ones together.
         pass.verdict.extend(verdict);
+        self.task.changes.require_consent(&pass.verdict, terms)?;
         // `keys` lacks the keys of collections that were empty before.
         Ok(Round::Passed { changed_keys: changes.keys.len().max(findings.values as usize) })
     }
@@ -553,11 +569,6 @@ fn refusal(compiled: &CompiledCandidate<'_>, why: &NotActivated) -> Error {
         code: why.slug(),
         message: compiled.explain_failure(why),
     })
-}
-
-fn is_way_back(candidate: &Candidate) -> bool {
-    let active = candidate.active.as_ref();
-    active.is_some_and(|active| candidate.manifest.state_version < active.manifest.state_version)
 }
 
 fn is_small(state: &dyn StateView) -> Result<bool, Error> {

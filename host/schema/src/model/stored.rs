@@ -62,13 +62,6 @@ impl Type {
         self.scalar_name() == Some(scalar)
     }
 
-    /// Returns true if the types are equal, and fully described. An undescribed part may hide a difference.
-    pub fn is_known_to_equal(&self, other: &Self) -> bool {
-        let mut is_described = true;
-        self.walk("", &mut |_, part| is_described &= *part != Self::Any);
-        is_described && self == other
-    }
-
     /// Unwraps options and unions, and returns the types that a value may have.
     pub fn alternatives(&self) -> Vec<&Self> {
         match self {

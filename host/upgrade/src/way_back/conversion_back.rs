@@ -39,7 +39,7 @@ impl TriedConversion {
             let rows = tried.make_rows(later.module, 0, std::slice::from_ref(&path))?;
             match tried.round_trip(earlier, later, rows)? {
                 Some(losses) => losses.iter().for_each(|loss| tried.add(loss)),
-                None => tried.add(&Cause::NotReturned.at(&path)),
+                None => tried.add(&Cause::Bytes.at(&path)),
             }
         }
         Ok(Some(tried))
@@ -63,7 +63,7 @@ impl TriedConversion {
     fn add(&mut self, loss: &Finding) {
         let path = &loss.path;
         let example = match &loss.cause {
-            Cause::Returned { original, .. } => format!(", such as {original}"),
+            Cause::Returned { original, returned: Some(_) } => format!(", such as {original}"),
             _ => String::new(),
         };
         let obstacle =
@@ -107,8 +107,19 @@ impl TriedConversion {
         if !has_returned {
             return Ok(None);
         }
-        let trip = RoundTrip { module: later.module, before: &*before, after: &*copy.view() };
-        trip.losses(&self.written, None).map(Some)
+        let returned = copy.into_view();
+        let mut losses = Vec::new();
+        let module = later.module;
+        for collection in &module.description.collections {
+            let mut rows = Batches::new(&*before, entries::range_of(&collection.rows_prefix()));
+            if self.converts(&collection.name)
+                && let Some(rows) = rows.take_one()?
+            {
+                let trip = RoundTrip::new(Side { module, collection }, &collection.name);
+                trip.compare(&rows, &*returned, |loss, _| losses.push(loss))?;
+            }
+        }
+        Ok(Some(losses))
     }
 
     /// Lets the old module write the converted rows again, as its commands would. Returns false if it cannot read one.

@@ -71,8 +71,13 @@ impl Change {
     ];
 
     /// Returns true if the deployment loses a part of each amount.
-    pub(super) fn rounds(self) -> bool {
+    fn rounds(self) -> bool {
         matches!(self, Self::UpgradeRowsToPairs | Self::MigrateToPairs)
+    }
+
+    /// Returns true if the deployment changes each amount without a way back, and so needs consent.
+    pub(super) fn is_one_way(self) -> bool {
+        self.rounds() || matches!(self, Self::UpgradeRowsOneWay | Self::MigrateOneWay)
     }
 
     fn doubles(self) -> bool {

@@ -54,7 +54,8 @@ export default defineModule({
   queries: { unit: query({ returns: t.uint(), handler: () => UNIT }) },
 });
 "#;
-const TO_CENTS: &str = ".upgrade(2, InEuros, (old) => ({ ...old, amount: 100 * old.amount }))";
+const TO_CENTS: &str = ".upgrade(2, InEuros, (old) => ({ ...old, amount: 100 * old.amount }), \
+                        { back: (row) => ({ ...row, amount: row.amount / 100 }) })";
 const WITH_NOTE: &str = r#".upgrade(3, InEuros, (old) => ({ ...old, note: "" }))"#;
 
 /// Builds one of the four versions, and returns the path of its file.
