@@ -138,6 +138,8 @@ export interface DataCheck {
   unlisted: string[];
   /** Advice about `error`. */
   hint?: string;
+  /** The data that is lost without consent, because the module lists it in `dropped`. */
+  dropped?: Objection[];
   warnings?: string[];
   /** False if the check has ended before it had read all values. */
   complete: boolean;

@@ -5,6 +5,7 @@
 /** @import { DataCheck, Difference, DryRun, Migration, Replay } from "../types.js" */
 import { create, facts, heading, list, notice, panel, prose, soft, table } from "../elements.js";
 import { amount, bytes, count, moduleName, plural } from "../format.js";
+import { dataText, droppedData } from "./module-verdict.js";
 
 /** @type {Record<string, string>} Says what happens to the data, for each value of the report's `transition`. */
 const TRANSITIONS = {
@@ -27,7 +28,7 @@ export function dryRunView(report, problem) {
   const summary = facts({
     "New module": `${moduleName(report)}, state version ${report["state-version"]}, ${bytes(report.bytes)}`,
     "Active module": active && `${report["active-version"]} (${active.slice(0, 8)})`,
-    Data: !check?.error && (TRANSITIONS[report.transition] ?? report.transition),
+    Data: !check?.error && dataText(TRANSITIONS[report.transition] ?? report.transition, check),
     Migration: migration && report.transition !== "unchanged" && migrationText(migration),
     "Stored values": check && !check.error && `${count(check.values)} were read by the new module`,
     Compared:
@@ -45,6 +46,7 @@ export function dryRunView(report, problem) {
     "section",
     { "aria-label": "Dry run" },
     verdict(report, problem),
+    droppedData(check),
     // The numbers count all such answers, but the lists have only the first few.
     differences("Different answers", replay?.differences ?? [], (replay?.differing ?? 0) - fixed),
     differences("Calls that trapped, and now succeed", replay?.fixes ?? [], fixed),

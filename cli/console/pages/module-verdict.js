@@ -1,6 +1,6 @@
 // Shows the leader's verdict on a deployment or rollback, and asks whether to go on. The leader has all rules.
 
-/** @import { ModuleCheck, Objection } from "../types.js" */
+/** @import { DataCheck, ModuleCheck, Objection } from "../types.js" */
 import { ask, showDialog } from "../actions.js";
 import { create, facts, list, notice, prose } from "../elements.js";
 
@@ -23,10 +23,10 @@ export async function askToReplace({ title, action, modules, data }, check, obje
   const isRefused = objections.length > 0;
   const summary = facts({
     ...modules,
-    Data: !isRefused && data,
+    Data: !isRefused && dataText(data, check.data),
     "Commands wait": pause && pause.steps > 1 && `about ${(pause.milliseconds / 1000).toFixed(1)} s`,
   });
-  const remarks = [changesForClients(check, objections), warnings(check)];
+  const remarks = [droppedData(check.data), changesForClients(check, objections), warnings(check)];
   if (!isRefused) return ask(title, action, summary, ...remarks);
 
   const goOn = create("button", { value: "yes", disabled: true }, `${action} anyway`);
@@ -54,6 +54,25 @@ export async function askToReplace({ title, action, modules, data }, check, obje
   const cancel = create("button", { class: "main", autofocus: true }, "Cancel");
   const buttons = create("form", { method: "dialog", class: "buttons" }, cancel, goOn);
   return (await showDialog(title, {}, refusal, summary, ...remarks, buttons)) === "yes";
+}
+
+/**
+ * Says what an activation does with the data.
+ * @param {string} usual The text for a module that drops nothing.
+ * @param {DataCheck | null | undefined} check
+ */
+export function dataText(usual, check) {
+  const names = (check?.dropped ?? []).map(({ name }) => name);
+  return names.length > 0 ? `loses ${names.join(", ")}, and otherwise ${usual}` : usual;
+}
+
+/**
+ * Lists the data that the module drops on purpose, with an example of each.
+ * @param {DataCheck | null | undefined} check
+ */
+export function droppedData(check) {
+  const lines = (check?.dropped ?? []).map(({ name, text }) => `${name}: ${text}`);
+  return lines.length > 0 && notice("warning", create("strong", {}, "The module drops this data"), list(lines));
 }
 
 /**

@@ -101,6 +101,9 @@ fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     if !check.invariants.is_empty() {
         fields.push(("invariants", format!("these hold: {}", check.invariants.join(", "))));
     }
+    for dropped in &check.dropped {
+        fields.push(("dropped", dropped.to_string()));
+    }
     for warning in warnings {
         fields.push(("", warning.clone()));
     }

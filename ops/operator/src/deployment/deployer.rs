@@ -183,7 +183,7 @@ impl<'a> Deployer<'a> {
             node.activate_module(&module.hash, options).await
         };
         let activated = self.request_when_ready(&options, ready_by, unconfirmed, activate).await?;
-        let shown = report.data.map(|data| data.warnings).unwrap_or_default();
+        let shown = report.data.map(|data| data.remarks()).unwrap_or_default();
         for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
             self.dialog.warn(&one_line(warning));
         }

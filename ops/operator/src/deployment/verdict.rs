@@ -65,8 +65,8 @@ pub(super) fn show(module: &str, report: &CheckReport, dialog: &dyn Dialog) {
         report.changes.iter().filter(|change| !is_objected || change.impact != Impact::Breaks);
     show_client_changes(module, &changes.collect::<Vec<_>>(), dialog);
     if let Some(check) = &report.data {
-        for warning in &check.warnings {
-            dialog.warn(&one_line(warning));
+        for remark in check.remarks() {
+            dialog.warn(&one_line(&remark));
         }
         if !check.unlisted.is_empty() {
             let names = one_line(&check.unlisted.join(", "));
