@@ -15,6 +15,7 @@ use quorate_core::query;
 use quorate_core::step::StepKind;
 use quorate_core::stored_modules::hash_of;
 use quorate_deployment::LogSelection;
+use quorate_engine::Diagnostic;
 use quorate_gateway::genesis::Genesis;
 use quorate_gateway::monitor::TimerDigest;
 use quorate_protocol::RequestId;
@@ -294,6 +295,12 @@ async fn requests_that_end_a_session_leave_a_line_and_a_note() {
     let text = "command r ended sessions";
     let notes = || host.group.monitor().unseen_failures().concat();
     wait_until("the status names the command", || notes().contains(text)).await;
-    let selection = LogSelection { search: Some(text), limit: 10, ..LogSelection::default() };
-    assert_eq!(host.group.modules().module_log().select(&selection).len(), 1);
+    // All tests share this log, so a search also returns their lines from an operation with the same index.
+    let selection =
+        LogSelection { search: Some(text), limit: usize::MAX, ..LogSelection::default() };
+    let mut lines = host.group.modules().module_log().select(&selection);
+    lines.retain(
+        |line| matches!(&line.event, Diagnostic::Call { text: own, .. } if own.contains(text)),
+    );
+    assert_eq!(lines.len(), 1);
 }

@@ -147,9 +147,10 @@ async fn row_from_after_the_check_reaches_the_invariants_at_each_level() {
 async fn cluster_with_an_older_node_activates_a_module_whose_invariants_hold() {
     let cluster = cluster_at(levels::COMMON).await;
     let (mut client, _) = cluster.create_session().await;
+    client.call(1, b"a".to_vec()).await;
     let manager = at_leader(&cluster).await;
     let request = checked(&manager, &second("")).await;
-    client.call(1, b"a".to_vec()).await;
+    client.call(2, b"a".to_vec()).await;
     manager.check_and_activate(&request).await.unwrap();
-    assert_eq!(client.call(2, b"a".to_vec()).await, success(2, 2));
+    assert_eq!(client.call(3, b"a".to_vec()).await, success(2, 3));
 }

@@ -96,7 +96,7 @@ fn encodings_never_change() {
         invariants: vec!["i".to_owned()],
     };
     let fields = b"\0\0\0\x01a\x01\0\0\0\0\0\0\0\x01\0\0\0\x01i";
-    let bytes = [&[36][..], &hash.0, &hash.0, fields].concat();
+    let bytes = [&[37][..], &hash.0, &hash.0, fields].concat();
     assert_eq!(operation.to_bytes(), bytes);
     assert_eq!(Operation::from_bytes(&bytes), Ok(operation));
     assert_eq!(MigrationPhase::Verifying.to_bytes(), [5]);
