@@ -3,6 +3,8 @@
 //! The host gives each step a header of its own. So the library passes the values of the first step on, at the start of
 //! the cursor. A paused migration calls the author's function again, and that function must then draw the same numbers,
 //! while the rows must get new ones. So the function and its conversions have separate generators.
+//!
+//! Without the header's flag for a step, the author alone decides where a call ends, and the cursor carries nothing else.
 
 use std::mem;
 
@@ -53,7 +55,8 @@ impl Carryover {
     /// Gives the context the values at the start of `cursor`, and removes them there. The first step has no cursor.
     pub(crate) fn resume<M>(cx: &mut Context<'_, M>, cursor: &mut &[u8]) -> Self {
         let mut reader = Reader::new(cursor);
-        let this = Self::unpack(&mut reader).unwrap_or_else(|| Self::of_first_step(cx));
+        let saved = if cx.read.header.is_step { Self::unpack(&mut reader) } else { None };
+        let this = saved.unwrap_or_else(|| Self::of_first_step(cx));
         *cursor = reader.rest();
         cx.read.header.time = Timestamp::from_micros(this.time_micros);
         cx.read.header.index = this.index;
@@ -98,9 +101,11 @@ impl Carryover {
     }
 
     /// Returns the cursor for the host, in which `cursor` follows these values.
-    pub(crate) fn before(&self, cursor: &[u8]) -> Vec<u8> {
+    pub(crate) fn before<M>(&self, cx: &Context<'_, M>, cursor: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.pack(&mut bytes);
+        if cx.read.header.is_step {
+            self.pack(&mut bytes);
+        }
         bytes.extend_from_slice(cursor);
         bytes
     }

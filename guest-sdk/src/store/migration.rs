@@ -645,6 +645,8 @@ fn migration_step<M: Module>(
     mut step: MigrationStep<'_>,
     migrate: &dyn Fn(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,
 ) -> Result<MigrationProgress> {
+    // From here on, the context has the log index of the first step.
+    let log_index = cx.log_index();
     let carryover = Carryover::resume(cx, &mut step.cursor);
     let saved = SavedCursor::decode(step.cursor).unwrap_or_else(|| SavedCursor {
         finished: Vec::new(),
@@ -683,7 +685,7 @@ fn migration_step<M: Module>(
                 ));
             }
             // The function is called again with the same number and cursor.
-            Ok(MigrationProgress::More(state.carryover.before(&next.encode())))
+            Ok(MigrationProgress::More(state.carryover.before(cx, &next.encode())))
         }
         None => match result? {
             // The function asks for another step itself. That step must skip the finished conversions.
@@ -694,14 +696,14 @@ fn migration_step<M: Module>(
                     cursor = next.encode();
                 }
                 state.carryover.end_function(cx);
-                Ok(MigrationProgress::More(state.carryover.before(&cursor)))
+                Ok(MigrationProgress::More(state.carryover.before(cx, &cursor)))
             }
             // The preparation need not rebuild the same indexes again. But the author's own writes may have bypassed
             // them, and after a rollback, the indexes of a different module count.
             MigrationProgress::Done
                 if author_step == 0 && !cx.has_written && step.from < step.to =>
             {
-                note_rebuilds(cx, &state.rebuilt)?;
+                note_rebuilds(cx, log_index, &state.rebuilt)?;
                 Ok(MigrationProgress::Done)
             }
             MigrationProgress::Done => Ok(MigrationProgress::Done),

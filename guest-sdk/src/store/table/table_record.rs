@@ -55,12 +55,13 @@ const REBUILDS: Name = Name("");
 
 pub(in crate::store) fn note_rebuilds<M: Module>(
     cx: &mut Context<'_, M>,
+    log_index: u64,
     tables: &[&str],
 ) -> Result<()> {
     if tables.is_empty() {
         return Ok(());
     }
-    let list = [&cx.log_index().to_le_bytes(), tables.join("\0").as_bytes()].concat();
+    let list = [&log_index.to_le_bytes(), tables.join("\0").as_bytes()].concat();
     cx.store_mut().put(&key(REBUILDS), &list)
 }
 

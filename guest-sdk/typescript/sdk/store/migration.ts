@@ -242,6 +242,8 @@ export function runStep(
   previous: PreviousIndexes | undefined,
   saved?: Bytes,
 ): Bytes | undefined {
+  // From here on, the call has the log index of the first step.
+  const logIndex = host.index();
   const carryover = new Carryover(saved);
   const rest =
     saved?.slice(CARRYOVER_BYTES) ??
@@ -269,7 +271,7 @@ export function runStep(
     if (!needsAnotherStep) {
       // Each conversion of a table has rebuilt its indexes. After a rollback, the indexes of a different module count.
       const converted = tables.map(({ name }) => name).filter((name) => progress.finished.includes(name));
-      if (step.from < step.to && !progress.bypassesIndexes) noteRebuilds(converted);
+      if (step.from < step.to && !progress.bypassesIndexes) noteRebuilds(logIndex, converted);
       return undefined;
     }
   } finally {

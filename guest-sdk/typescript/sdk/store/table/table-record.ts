@@ -42,13 +42,13 @@ export function deleteRecord(table: string): void {
  * Tells the preparation that the migration has rebuilt the readable indexes of these tables. The list is stored as the
  * record of the empty name: the log index in eight bytes, and the names with zero bytes between them.
  */
-export function noteRebuilds(tables: string[]): void {
-  if (tables.length > 0) put(RECORDS, encodedLogIndex() + tables.join("\0"));
+export function noteRebuilds(logIndex: number, tables: string[]): void {
+  if (tables.length > 0) put(RECORDS, encodeLogIndex(logIndex) + tables.join("\0"));
 }
 
 /** Older nodes try a migration at an index that is too large for a number. */
-function encodedLogIndex(): Bytes {
-  return host.toLittleEndian(Math.min(host.index(), Number.MAX_SAFE_INTEGER), 8);
+function encodeLogIndex(logIndex: number): Bytes {
+  return host.toLittleEndian(Math.min(logIndex, Number.MAX_SAFE_INTEGER), 8);
 }
 
 export function wasRebuiltByMigration(table: string): boolean {
@@ -61,7 +61,7 @@ export function forgetRebuilds(): void {
 
 /** A preparation begins in the log entry that ends its migration. An older list is from nodes without a preparation. */
 export function forgetEarlierRebuilds(): void {
-  if (!host.get(RECORDS)?.startsWith(encodedLogIndex())) forgetRebuilds();
+  if (!host.get(RECORDS)?.startsWith(encodeLogIndex(host.index()))) forgetRebuilds();
 }
 
 /** Returns true if rows of an older version may still exist. */
