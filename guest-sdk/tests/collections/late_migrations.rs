@@ -124,13 +124,13 @@ struct TaggedOrder {
     tags: Vec<String>,
 }
 
-/// Defines a module `Upgrading` that converts an [`Order`] by a row upgrade, and `Migrating` that does so by a migration.
+/// Defines a module `Upgrading` that converts an order by a row upgrade, and `Migrating` that does so by a migration.
 macro_rules! converting {
-    ($name:ident, $row:ty, |$old:ident| $new:expr) => {
+    ($name:ident, $row:ty, |$old:ident: $old_row:ty| $new:expr) => {
         mod $name {
             use super::*;
 
-            const UPGRADE: Upgrade<Order, $row> = Upgrade::new(2, |$old: Order| $new);
+            const UPGRADE: Upgrade<$old_row, $row> = Upgrade::new(2, |$old: $old_row| $new);
             const UPGRADED: Table<u32, $row> = Table::new("orders", &[]).upgrades(&[&UPGRADE]);
             const MIGRATED: Table<u32, $row> = Table::new("orders", &[]);
 
@@ -155,7 +155,7 @@ macro_rules! converting {
 
                 #[migrate(from = 1)]
                 fn up(cx: &mut Context<Self>) -> Result<()> {
-                    MIGRATED.migrate(cx, |$old: Order| $new)
+                    MIGRATED.migrate(cx, |$old: $old_row| $new)
                 }
             }
         }
@@ -164,18 +164,26 @@ macro_rules! converting {
 
 const ORDER: &[u8] = br#"{"country":"DE","price":5000,"fee":2}"#;
 
-converting!(price, Order, |old| Order { price: 100 * old.price, ..old });
-converting!(fee_too, Order, |old| Order { price: 100 * old.price, fee: 100 * old.fee, ..old });
-converting!(german_fee, Order, |old| Order {
+converting!(price, Order, |old: Order| Order { price: 100 * old.price, ..old });
+converting!(fee_too, Order, |old: Order| Order {
+    price: 100 * old.price,
+    fee: 100 * old.fee,
+    ..old
+});
+converting!(german_fee, Order, |old: Order| Order {
     price: 100 * old.price,
     fee: if old.country == "DE" { 0 } else { old.fee },
     ..old
 });
-converting!(tagged, TaggedOrder, |old| TaggedOrder {
+converting!(tagged, TaggedOrder, |old: Order| TaggedOrder {
     region: old.country,
     price: old.price * 10 * 10,
     fee: old.fee,
     tags: Vec::new(),
+});
+converting!(one_type, TaggedOrder, |old: TaggedOrder| TaggedOrder {
+    price: 100 * old.price,
+    ..old
 });
 
 #[test]
@@ -197,6 +205,12 @@ fn change_that_concerns_only_a_stored_value_is_found() {
 fn new_field_rename_and_other_code_with_equal_results_have_no_objection() {
     assert_eq!(refusal::<price::Upgrading, tagged::Upgrading>(), "");
     assert_eq!(refusal::<price::Migrating, tagged::Migrating>(), "");
+}
+
+#[test]
+fn new_field_of_a_type_that_is_also_the_old_one_has_no_objection() {
+    assert_eq!(refusal::<price::Upgrading, one_type::Upgrading>(), "");
+    assert_eq!(refusal::<price::Migrating, one_type::Migrating>(), "");
 }
 
 #[test]

@@ -60,6 +60,19 @@ impl After {
                 TOTAL.set(cx, &afterwards)?;
             }
             b"sum" => sum_in_a_variable(cx)?,
+            // The short steps have grown by the time that they reach the two notes.
+            b"small after large" => {
+                ORDERS.migrate_each(cx, |cx, id, cents| match id {
+                    0 | 1 => NOTES.insert(cx, &id, &vec![cents]),
+                    _ => Ok(()),
+                })?;
+                let mut count = 0;
+                NOTES.migrate_each(cx, |_, _, _| {
+                    count += 1;
+                    Ok(())
+                })?;
+                TOTAL.set(cx, &count)?;
+            }
             b"counter" => {
                 let counter = Cell::new(0);
                 ORDERS.migrate_each(cx, |cx, id, _| {
@@ -142,6 +155,7 @@ fn migration_that_keeps_state_between_rows_is_refused() {
         (10, "own steps", "notes"),
         (MANY, "found", "total"),
         (MANY, "duplicates", "notes"),
+        (MANY, "small after large", "total"),
     ] {
         let sim = shop(orders);
         let before = sim.state();

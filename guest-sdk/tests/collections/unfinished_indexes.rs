@@ -69,10 +69,13 @@ version!(Reading, 2, EXTENDED, {
 
     fn migrate_step(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
         if step.number == 0 {
-            assert_eq!(KEPT.keys(cx, &1).count(), 1);
-            if step.argument == b"convert" {
+            if step.argument == b"read and convert" {
+                assert!(KEPT.keys(cx, &1).count() == 1, "the index lacks a row");
+            }
+            if step.argument.ends_with(b"convert") {
                 EXTENDED.migrate(cx, |row: u32| row)?;
             }
+            assert_eq!(KEPT.keys(cx, &1).count(), 1);
             NEW_TABLE.insert(cx, &1, &1)?;
             return Ok(MigrationProgress::More(Vec::new()));
         }
@@ -129,6 +132,13 @@ fn migration_reads_a_new_index_only_after_converting_its_table() {
     start().upgrade_to::<Reading>(b"convert").unwrap();
     let error = format!("{:?}", start().upgrade_to::<Reading>(b"").err().unwrap());
     assert!(error.contains("added") && error.contains("is not rebuilt yet"), "{error}");
+}
+
+/// On a large table, the next step would make that read while the conversion rebuilds the index.
+#[test]
+fn migration_that_reads_an_index_before_converting_its_table_is_refused() {
+    let why = start().upgrade_to::<Reading>(b"read and convert").unwrap_err().why.to_string();
+    assert!(why.contains("Short steps fail") && why.contains("the index lacks a row"), "{why}");
 }
 
 #[test]

@@ -88,6 +88,7 @@ mod unrun;
 mod values;
 mod version;
 mod views;
+mod watched_state;
 mod way_back;
 
 pub use broken_invariants::{ValidInvariant, invariant_place};

@@ -5,12 +5,13 @@
 //! is complete, so this file runs the migration twice on the same data, and compares the results:
 //!
 //! - In *long* steps, the function runs once from its start to its end, as its author has imagined.
-//! - In *short* steps, it is interrupted after each of the first rows, and then after each few hundred at the latest.
+//! - In *short* steps, it is interrupted after each of the first rows of each collection, and then after each few hundred
+//!   at the latest.
 //!
 //! Both runs get the same time and seed in their first step, and the libraries pass these on to the later steps
 //! (guest-sdk/src/context/carryover.rs). A module whose description does not promise that is not compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -31,13 +32,15 @@ use quorate_layout::codes::NO_MIGRATION;
 use quorate_layout::key::collection_in;
 use quorate_layout::names::RESERVED_PREFIX;
 
+use crate::supervisor::Supervisor;
 use crate::trial::{TRIAL_INDEX, TrialState};
 use crate::version::Version;
+use crate::watched_state::WatchedState;
 
 /// The writes of a step are in memory, so even a long step ends after this many bytes.
 const LONG_STEP_BYTES: u64 = 128 << 20;
 const SHORT_STEP_BYTES: u64 = 256 << 10;
-/// The first short steps have one row each. That number doubles after this many steps, up to [`DOUBLINGS_MAX`] times.
+/// The first short steps in a collection have one row each. That number doubles after this many steps, up to [`DOUBLINGS_MAX`] times.
 const STEPS_PER_DOUBLING: u32 = 64;
 const DOUBLINGS_MAX: u32 = 8;
 /// Limit for the collections that are told apart. In a module without collections, each key may look like a name.
@@ -51,7 +54,7 @@ const EXPLANATION: &str = "the result depends on where the steps end, because ea
     nothing that the migration changes.";
 
 /// The comparison of short and long steps, for the migration that the activation of `new` runs.
-#[expect(missing_debug_implementations, reason = "it has a closure")]
+#[expect(missing_debug_implementations, reason = "it has a whole state")]
 pub struct StepLengths<'a> {
     pub modules: &'a dyn Modules,
     pub new: ModuleHash,
@@ -61,14 +64,42 @@ pub struct StepLengths<'a> {
     pub before: &'a dyn StateView,
     /// The number of steps in which the trial has succeeded. It bounds the fuel of a long step.
     pub trial_steps: u32,
-    /// Is asked during a step. If it returns false, that run fails, and the result must be ignored.
-    pub goes_on: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Is also asked during a step whether to go on. If not, that run fails, and the result must be ignored.
+    pub supervisor: Arc<dyn Supervisor>,
 }
 
-#[derive(Clone, Copy)]
 enum StepLength {
-    Short,
+    Short(ShortSteps),
     Long,
+}
+
+/// Chooses the length of the short steps. They begin with single rows again at each collection that the migration has not
+/// scanned yet. Otherwise a small table after a large one could fit into one short step, and still be divided in the log.
+#[derive(Default)]
+struct ShortSteps {
+    scanned: BTreeSet<String>,
+    /// The steps since the last restart with single rows.
+    steps: u32,
+}
+
+impl ShortSteps {
+    fn rows(&self) -> u64 {
+        1 << (self.steps / STEPS_PER_DOUBLING).min(DOUBLINGS_MAX)
+    }
+
+    /// Counts a step that has scanned these collections. Returns false if it must be repeated with a single row.
+    fn advance(&mut self, scanned: BTreeSet<String>) -> bool {
+        if scanned.is_subset(&self.scanned) || self.scanned.len() >= NAMES_MAX {
+            self.steps += 1;
+            return true;
+        }
+        let had_one_row = self.rows() == 1;
+        self.steps = 0;
+        if had_one_row {
+            self.scanned.extend(scanned);
+        }
+        had_one_row
+    }
 }
 
 /// The function that an activation calls, and its input.
@@ -93,7 +124,13 @@ struct Outcome {
     /// The same for each collection.
     digests: BTreeMap<Vec<u8>, u64>,
     effects: Vec<Effect>,
-    failure: Option<Response>,
+    failure: Option<Failure>,
+}
+
+struct Failure {
+    response: Response,
+    /// The module's error, or the cause of its trap.
+    text: String,
 }
 
 impl StepLengths<'_> {
@@ -106,13 +143,16 @@ impl StepLengths<'_> {
         make_room: impl Fn(&S) -> Result<(), E>,
     ) -> Result<Option<NotActivated>, E> {
         let Some(migration) = self.migration()? else { return Ok(None) };
-        let short = self.run(&migration, StepLength::Short, &new_copy(), &make_room)?;
+        let short_steps = StepLength::Short(ShortSteps::default());
+        let short = self.run(&migration, short_steps, &new_copy(), &make_room)?;
         let long = self.run(&migration, StepLength::Long, &new_copy(), &make_room)?;
         let difference = match (&short.failure, &long.failure) {
             // The data has changed since the trial.
-            (Some(_), Some(failure)) => return Ok(Some(NotActivated::Failed(failure.clone()))),
-            (Some(failure), None) => format!("Short steps fail: {}", text_of(failure)),
-            (None, Some(failure)) => format!("A single step fails: {}", text_of(failure)),
+            (Some(_), Some(failure)) => {
+                return Ok(Some(NotActivated::Failed(failure.response.clone())));
+            }
+            (Some(failure), None) => format!("Short steps fail: {}", failure.text),
+            (None, Some(failure)) => format!("A single step fails: {}", failure.text),
             (None, None) if short.digest != long.digest => {
                 format!("Short steps store different values in {}", short.differing_names(&long))
             }
@@ -158,15 +198,22 @@ impl StepLengths<'_> {
     fn run<S: TrialState, E: From<Fault>>(
         &self,
         migration: &Migration,
-        length: StepLength,
+        mut length: StepLength,
         copy: &S,
         make_room: &impl Fn(&S) -> Result<(), E>,
     ) -> Result<Outcome, E> {
         let mut outcome = Outcome::default();
         let mut cursor = Vec::new();
-        for number in 0..MIGRATION_STEPS_MAX {
-            let view = copy.view();
-            let (returned, context) = self.step(migration, length, number, &cursor, &view)?;
+        let mut number = 0;
+        while number < MIGRATION_STEPS_MAX {
+            let view = WatchedState::for_scans(copy.view());
+            let (returned, context) =
+                self.step(migration, &length, number, &cursor, view.clone())?;
+            if let StepLength::Short(short_steps) = &mut length
+                && !short_steps.advance(view.take_read())
+            {
+                continue;
+            }
             let writes = outcome.add(&*view, &context)?;
             // A copy in memory would have to clone the data that these still share.
             drop((view, context));
@@ -174,37 +221,47 @@ impl StepLengths<'_> {
                 Ok(ModuleReturn::NextStep(next)) => cursor = next,
                 Ok(ModuleReturn::Success(_)) => return Ok(outcome),
                 Ok(ModuleReturn::ApplicationError { code, payload }) => {
-                    return Ok(Outcome::failed(Response::ApplicationError { code, payload }));
+                    let text = String::from_utf8_lossy(&payload).into_owned();
+                    return Ok(Outcome::failed(Response::ApplicationError { code, payload }, text));
                 }
-                Err(trap) => return Ok(Outcome::failed(Response::Trapped(trap))),
+                Err(trap) => return Ok(self.trapped(trap)),
             }
             copy.write(writes);
             make_room(copy)?;
+            number += 1;
         }
-        Ok(Outcome::failed(Response::Trapped(Trap::OutOfFuel)))
+        Ok(self.trapped(Trap::OutOfFuel))
+    }
+
+    fn trapped(&self, trap: Trap) -> Outcome {
+        let cause = match trap {
+            Trap::Panicked => self.supervisor.last_panic(),
+            Trap::NotAllowed => Some("only the last step may set timers or send requests".into()),
+            _ => None,
+        };
+        Outcome::failed(Response::Trapped(trap), cause.unwrap_or_else(|| trap.slug().to_owned()))
     }
 
     fn step(
         &self,
         Migration { module, export, from, header, limits }: &Migration,
-        length: StepLength,
+        length: &StepLength,
         number: u32,
         cursor: &[u8],
-        state: &Arc<dyn StateView>,
+        state: Arc<dyn StateView>,
     ) -> Result<(Result<ModuleReturn, Trap>, CallContext), Fault> {
         let (tag, body) = migration_body(*from, self.manifest.state_version, number, cursor);
         let mut input = header.input(tag, |input| input.extend(body.iter().chain(self.argument)));
         let steps = u64::from(self.trial_steps) + 1;
         let fuel = step::limits(limits).fuel_per_command.saturating_mul(steps);
-        let goes_on = Arc::clone(&self.goes_on);
-        let source = Arc::new(FuelWhileWanted { fuel, reads: AtomicU64::new(0), goes_on });
-        let mut context = CallContext::new(Arc::clone(state), Access::Writes, limits.clone())
-            .with_fuel_source(source);
+        let supervisor = Arc::clone(&self.supervisor);
+        let source = Arc::new(FuelWhileWanted { fuel, reads: AtomicU64::new(0), supervisor });
+        let mut context =
+            CallContext::new(state, Access::Writes, limits.clone()).with_fuel_source(source);
         context.set_limits(limits, StepKind::mark(&mut input));
         match length {
-            StepLength::Short => {
-                let rows = 1 << (number / STEPS_PER_DOUBLING).min(DOUBLINGS_MAX);
-                context.end_step_at_size(rows, SHORT_STEP_BYTES);
+            StepLength::Short(short_steps) => {
+                context.end_step_at_size(short_steps.rows(), SHORT_STEP_BYTES);
             }
             StepLength::Long => context.end_step_at_size(u64::MAX, LONG_STEP_BYTES),
         }
@@ -215,8 +272,8 @@ impl StepLengths<'_> {
 }
 
 impl Outcome {
-    fn failed(failure: Response) -> Self {
-        Self { failure: Some(failure), ..Self::default() }
+    fn failed(response: Response, text: String) -> Self {
+        Self { failure: Some(Failure { response, text }), ..Self::default() }
     }
 
     /// Adds the changes of a step, which has run on `state`. Returns its writes, with keys of the state.
@@ -260,19 +317,11 @@ fn change_of_digest(key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> u64 {
     hash(new).wrapping_sub(hash(old))
 }
 
-fn text_of(failure: &Response) -> String {
-    match failure {
-        Response::ApplicationError { payload, .. } => String::from_utf8_lossy(payload).into_owned(),
-        Response::Trapped(trap) => trap.slug().to_owned(),
-        Response::Success(_) | Response::Void => unreachable!("a run fails by an error or a trap"),
-    }
-}
-
 /// Ends a long step once its result is no longer wanted.
 struct FuelWhileWanted {
     fuel: u64,
     reads: AtomicU64,
-    goes_on: Arc<dyn Fn() -> bool + Send + Sync>,
+    supervisor: Arc<dyn Supervisor>,
 }
 
 impl FuelSource for FuelWhileWanted {
@@ -280,7 +329,7 @@ impl FuelSource for FuelWhileWanted {
         let before = self.reads.fetch_add(keys, Ordering::Relaxed);
         let must_ask = before / READS_PER_QUESTION < (before + keys) / READS_PER_QUESTION;
         // Without fuel, the call traps at once.
-        if must_ask && !(self.goes_on)() { 0 } else { self.fuel }
+        if must_ask && !self.supervisor.goes_on(0) { 0 } else { self.fuel }
     }
 }
 

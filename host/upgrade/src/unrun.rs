@@ -158,7 +158,7 @@ fn novelty_of_upgrade(
         return Ok(Some(IS_NEW));
     };
     // The results go first, because most upgrades have no fingerprint.
-    let has_changed = match results::of_upgrade(state, (old, earlier), (new, upgrade))? {
+    let has_changed = match results::of_upgrade(state, old, new, earlier)? {
         Results::Equal => false,
         Results::Different => true,
         Results::Unknown => differ(earlier.fingerprint.as_ref(), upgrade.fingerprint.as_ref()),

@@ -84,10 +84,12 @@ impl SimMachine {
             argument,
             before: &*before,
             trial_steps: trial.steps,
-            goes_on: Arc::new(|| true),
+            supervisor: self.supervisor(),
         };
         let needs_no_room = |_: &StateCopy| Ok::<_, Fault>(());
         if let Some(why) = step_lengths.compare(|| StateCopy::of(&self.state), needs_no_room)? {
+            // The lines of these runs must not count as those of the next call.
+            self.library.take_notes();
             return Err(not_activated(why, "the migration", None));
         }
         let check = Check {

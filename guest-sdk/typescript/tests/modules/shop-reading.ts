@@ -13,9 +13,9 @@ export default defineModule({
   dropped: ["old-notes", "fee"],
   migrateFrom: {
     1(cx, { argument, cursor }) {
+      if (argument === "convert") lots.migrate(cx, Lot, (lot) => lot);
       if (!lots.byTitle.find(cx, "lot 1")) throw new Error("the valid index lacks a row");
       if (cursor === undefined) {
-        if (argument === "convert") lots.migrate(cx, Lot, (lot) => lot);
         if (argument === "bypass") table("lots", t.uint(), Lot).patch(cx, 1, { title: "other" });
         bids.set(cx, 1, 1);
         return { cursor: "read" };

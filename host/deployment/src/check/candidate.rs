@@ -10,7 +10,7 @@ use quorate_core::module::{Manifest, ModuleHash, Modules, WithInstances};
 use quorate_core::records::{ActiveModule, NotActivated};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Engine, THREAD_STACK_BYTES};
-use quorate_upgrade::{StepLengths, TRIAL_INDEX, TrialState as _};
+use quorate_upgrade::{StepLengths, Supervisor, TRIAL_INDEX, TrialState as _};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::scratch_state::ScratchState;
@@ -95,8 +95,8 @@ impl<'a> CompiledCandidate<'a> {
         }
         let view: Arc<dyn StateView> = self.deps.state.view();
         // The trial has logged the same lines already.
-        let unread_log = ModuleLog::new(self.deps.driver.clone());
-        let modules = modules_logging_to(Arc::clone(&self.deps.engine), unread_log);
+        let own_log = ModuleLog::new(self.deps.driver.clone());
+        let modules = modules_logging_to(Arc::clone(&self.deps.engine), own_log.clone());
         let before = self.copy_with_module(Arc::clone(&view));
         let watcher = Arc::clone(&self.watcher);
         let step_lengths = StepLengths {
@@ -106,7 +106,7 @@ impl<'a> CompiledCandidate<'a> {
             argument: &self.candidate.argument,
             before: &before,
             trial_steps,
-            goes_on: Arc::new(move || watcher.should_continue(0)),
+            supervisor: Arc::new(StepSupervisor { watcher, module_log: own_log }),
         };
         let between_steps = |copy: &ScratchState| {
             if self.is_cancelled() { Err(Error::Busy) } else { make_room(copy) }
@@ -133,6 +133,22 @@ impl<'a> CompiledCandidate<'a> {
         let failed = self.module_log.with_cause(failed, active, since_line);
         // `hook` names the part of the module that has run: its initialisation or its migration.
         ActivationFailure::new(why, hook(&self.candidate.operation), Some(failed)).message
+    }
+}
+
+/// Follows the comparison of step lengths.
+struct StepSupervisor {
+    watcher: Arc<dyn Watcher>,
+    module_log: ModuleLog,
+}
+
+impl Supervisor for StepSupervisor {
+    fn goes_on(&self, values: u64) -> bool {
+        self.watcher.should_continue(values)
+    }
+
+    fn last_panic(&self) -> Option<String> {
+        self.module_log.last_panic()
     }
 }
 

@@ -196,11 +196,8 @@ impl<'a> FullCheck<'a> {
                     let steps = copy.pause.steps;
                     // This drops the copy, whose file the next copies need.
                     let pass = self.check_copy(compiled, checked, copy, rebuild, reversed).await?;
-                    let make_room = |copy: &ScratchState| self.move_to_disk_if_large(copy);
-                    return match compiled.compare_step_lengths(steps, make_room)? {
-                        Some(why) => Err(refusal(compiled, &why)),
-                        None => Ok(pass),
-                    };
+                    self.compare_step_lengths(compiled, steps)?;
+                    return Ok(pass);
                 }
                 Trial::Failed { why } => why,
             };
@@ -213,6 +210,19 @@ impl<'a> FullCheck<'a> {
             }
             let refusal = refusal(compiled, &why);
             return Err(self.trapping_row(compiled, &why)?.map_or(refusal, Error::NotActivated));
+        }
+    }
+
+    /// Refuses a migration whose result depends on where its steps end. Its trial has taken `steps`.
+    fn compare_step_lengths(
+        &self,
+        compiled: &CompiledCandidate<'_>,
+        steps: u32,
+    ) -> Result<(), Error> {
+        let make_room = |copy: &ScratchState| self.move_to_disk_if_large(copy);
+        match compiled.compare_step_lengths(steps, make_room)? {
+            Some(why) => Err(refusal(compiled, &why)),
+            None => Ok(()),
         }
     }
 
@@ -502,8 +512,14 @@ impl<'a> FullCheck<'a> {
         else {
             return Ok(false);
         };
+        let steps = copy.pause.steps;
+        // The new rows may be the first that a step's end divides.
+        let has_more_steps = steps > pass.verdict.pause.steps;
         *pass =
             self.check_copy(compiled, newest, copy, pass.rebuild.clone(), &pass.reversed).await?;
+        if has_more_steps {
+            self.compare_step_lengths(compiled, steps)?;
+        }
         Ok(self.task.passes(&pass.verdict, terms))
     }
 

@@ -59,8 +59,10 @@ impl CompiledCandidate<'_> {
                 report.pause = pause;
                 self.measure(copy, report)?;
                 let failure = match failure {
-                    // The trial has fitted into memory.
-                    None => self.compare_step_lengths(pause.steps, |_| Ok(()))?,
+                    // The trial has fitted into memory. A second trial differs only by the indexes that it rebuilds.
+                    None if *rebuild == Rebuild::NONE => {
+                        self.compare_step_lengths(pause.steps, |_| Ok(()))?
+                    }
                     failure => failure,
                 };
                 let Some(why) = failure else {

@@ -1,25 +1,28 @@
 //! Tells whether a finished migration or row upgrade has changed, by running both versions of it on the same old rows.
 //!
+//! The old rows have the types that the active module expects. The new module's types may have gained fields that no such
+//! row ever had.
+//!
 //! The new module reads both results before they are compared. So a new field with a default is no difference, and
 //! neither is a field that it has renamed or dropped. A row on which either version fails does not count.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use quorate_core::context::Effect;
-use quorate_core::keys;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{Export, ModuleReturn};
 use quorate_core::module_input::migration_body;
-use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_core::state::{Fault, StateView, Value};
 use quorate_layout::names::RESERVED_PREFIX;
 
+use super::Namespace;
 use super::old_rows::{self, Model, ROUNDS};
-use super::{Namespace, name_in};
 use crate::description::{Collection, DeclaredMigration, RowUpgrade};
 use crate::json::{parse, to_row};
 use crate::samples;
 use crate::version::{Side, Version};
+use crate::watched_state::{WatchedState, name_of};
 
 /// The tag that asks for the inputs of a migration (`description.rs`).
 const DESCRIBE_INPUTS: u8 = 27;
@@ -36,22 +39,19 @@ pub(super) enum Results {
     Unknown,
 }
 
-/// Compares `earlier`, an upgrade of `old`, with `later`, the one of `new` to the same version. The rows also pass
+/// Compares `earlier`, an upgrade of `old`, with the upgrade of `new` to the same version. The rows also pass
 /// through the upgrades that follow.
 pub(super) fn of_upgrade(
     state: &dyn StateView,
-    (old, earlier): (Side<'_>, &RowUpgrade),
-    (new, later): (Side<'_>, &RowUpgrade),
+    old: Side<'_>,
+    new: Side<'_>,
+    earlier: &RowUpgrade,
 ) -> Result<Results, Fault> {
     let models = old_rows::models(state, old.collection)?;
-    let mut row_types = vec![&earlier.old, &later.old];
-    row_types.dedup();
     let mut values = Vec::new();
-    for row_type in row_types {
-        for round in 0..ROUNDS + models.len() {
-            let model = model_for(&models, round).map(|model| &model.value);
-            values.push(old_rows::row(old.collection, row_type, round, model));
-        }
+    for round in 0..ROUNDS + models.len() {
+        let model = model_for(&models, round).map(|model| &model.value);
+        values.push(old_rows::row(old.collection, &earlier.old, round, model));
     }
     for version in versions_before(old.collection, earlier.version) {
         let rows: Vec<_> = values.iter().map(|value| Some(to_row(version, value))).collect();
@@ -109,7 +109,9 @@ pub(super) fn of_migration(
     new: &Version<'_>,
     migration: &DeclaredMigration,
 ) -> Result<Results, Fault> {
-    let Some(inputs) = inputs_of(state, new, migration)? else { return Ok(Results::Unknown) };
+    // A library before release 0.3.0 does not list its inputs.
+    let lister = if old.description.repeatable.from.contains(&migration.from) { old } else { new };
+    let Some(inputs) = inputs_of(state, lister, migration)? else { return Ok(Results::Unknown) };
     let pair = MigrationPair { old, new, migration, inputs };
     let models = pair.inputs.iter().map(|input| input.models.len()).max().unwrap_or(0);
     let mut read_by_old = BTreeSet::<String>::new();
@@ -210,10 +212,10 @@ impl MigrationPair<'_> {
         let mut cursor = Vec::new();
         for number in 0..STEPS_MAX {
             let (tag, body) = migration_body(from, to, number, &cursor);
-            let state = Arc::new(WatchedState { data: run.data.clone(), read: Mutex::default() });
+            let state = WatchedState::for_all_reads(Arc::new(run.data.clone()));
             let call =
                 module.call_writing(Export::Migrate, tag, &body, number + 1, state.clone())?;
-            run.read.append(&mut state.read.lock().unwrap_or_else(PoisonError::into_inner));
+            run.read.extend(state.take_read());
             run.data.write(call.writes);
             run.effects.extend(call.effects);
             match call.outcome {
@@ -292,41 +294,5 @@ fn add_rows(
     for (number, round) in (1..).zip(round..=round + round % 3) {
         let Some(key) = samples::key(key_types, number) else { return };
         data.0.insert([collection.rows_prefix(), key].concat(), value(round, None));
-    }
-}
-
-/// Returns the name of the collection to which a key of the state belongs.
-fn name_of(state_key: &[u8]) -> String {
-    name_in(keys::module_key_of(state_key).unwrap_or(RESERVED_PREFIX.as_bytes()))
-}
-
-/// Notes the names of the collections that are read.
-#[derive(Debug)]
-struct WatchedState {
-    data: InMemoryState,
-    read: Mutex<BTreeSet<String>>,
-}
-
-impl WatchedState {
-    fn note(&self, key: &[u8]) {
-        self.read.lock().unwrap_or_else(PoisonError::into_inner).insert(name_of(key));
-    }
-}
-
-impl StateView for WatchedState {
-    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        self.note(key);
-        self.data.get(key)
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        order: Order,
-        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
-    ) -> Result<(), Fault> {
-        self.note(start);
-        self.data.scan(start, end, order, visit)
     }
 }

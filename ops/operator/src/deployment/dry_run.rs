@@ -18,7 +18,7 @@ use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, ErrorKind, Result, Slug, UnconfirmedPolicy, compat};
 
 /// Additional time for the trials of the migration, for which the leader has fixed limits.
-const MIGRATION_TIME: Duration = Duration::from_secs(72);
+const MIGRATION_TIME: Duration = Duration::from_secs(120);
 
 /// Lets the leader try the module. `argument` is for its migration or `init` function. The check of the data may take
 /// as long as `settings.wait`, and so may the replay.
