@@ -50,7 +50,7 @@ test("a large table is filled in steps, and an unchanged index causes no further
 
 test("a possible loss stops an upgrade, until the test accepts it", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
-  assert.deepEqual(sim.upgradeWarnings, []);
+  assert.equal(sim.upgradeWarnings.length, 0);
   // The way back fails at the 999 cents that this migration stores.
   const bypassing = { ...THIRD, argument: "bypass" };
   await assert.rejects(sim.upgrade(shop3, bypassing), /lots: .* the opposite conversion fails/);

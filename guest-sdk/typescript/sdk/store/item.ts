@@ -4,10 +4,12 @@
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { declareOwnedItem, type ItemOwnerOptions } from "../split/declarations.ts";
+import type { RequiredFields } from "../types/object.ts";
 import { nothing } from "../types/scalars.ts";
 import type { AnyType } from "../types/type.ts";
 import { declareCollection, keysOf, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
+import type { Converted } from "./migration/converted.ts";
 import { noteInput } from "./migration/inputs.ts";
 import { declareStored } from "./migration/stored.ts";
 import { convert, rename } from "./migration.ts";
@@ -49,13 +51,13 @@ export class Item<V> {
   }
 
   /** In a migration: converts the value that another version stored with the type `old`. */
-  migrate<W>(cx: Context, old: AnyType<W>, toNew: (old: W) => V): void {
+  migrate<W>(cx: Context, old: AnyType<W>, toNew: (old: W) => Converted<V, this>): void {
     noteInput({ name: this.name, key: nothing, value: old });
     // A migration can take several steps. A *pass* converts some rows, and returns the key at which the next step
     // continues. With a single value, nothing is left after the first step.
     const pass = () => {
       const bytes = host.get(this.key);
-      if (bytes !== undefined) this.set(cx, toNew(valuesOf(this.name, old).decode(bytes)));
+      if (bytes !== undefined) this.set(cx, toNew(valuesOf(this.name, old).decode(bytes)) as V);
       return undefined;
     };
     convert(this.name, [pass]);
@@ -68,7 +70,11 @@ export class Item<V> {
 }
 
 /** Declares a single stored value. */
-export function item<V>(name: string, type: AnyType<V>, options?: EditOptions & ItemOwnerOptions): Item<V> {
+export function item<V, Required = never>(
+  name: string,
+  type: AnyType<V> & RequiredFields<Required>,
+  options?: EditOptions & ItemOwnerOptions,
+): Item<V> & RequiredFields<Required> {
   const declared = new Item(name, type);
   // An operator can correct the value, through the same functions as for a row. An item ignores the key.
   const rows = {

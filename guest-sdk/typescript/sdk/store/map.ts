@@ -5,10 +5,12 @@ import { Refusal } from "../errors.ts";
 import { phase } from "../registry.ts";
 import { type Bytes, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
+import type { RequiredFields } from "../types/object.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { declareCollection, fieldRulesOf, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
+import type { Converted } from "./migration/converted.ts";
 import { noteInput } from "./migration/inputs.ts";
 import { declareStored } from "./migration/stored.ts";
 import { type Pass, watchWrites } from "./migration.ts";
@@ -88,13 +90,14 @@ export class StoredMap<K, V> extends Keyed<K> {
   }
 
   /**
-   * In a migration: converts all values that another version stored with the type `old`.
+   * In a migration: converts all values that another version stored with the type `old`. `toNew` may leave out the
+   * fields that have a default.
    *
    * Call this before all other changes, and do not catch its exception. Much data takes several steps, and
    * each step calls the migration again. The code after the last conversion runs only once. A variable does not
    * outlast a step, so keep a sum or a counter in an item or a sequence.
    */
-  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
+  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => Converted<V, this>): void {
     noteInput({ name: this.name, key: this.#keyType, value: old });
     const oldValues = valuesOf(this.name, old);
     // Tables inherit this method, and each of their rows may begin with the version of its type. Rows of several
@@ -161,12 +164,12 @@ class DeclaredMap<K, V> extends StoredMap<K, V> {
 }
 
 /** Declares an ordered map of keys to values. */
-export function map<K, V>(
+export function map<K, V, Required = never>(
   name: string,
   key: KeyType<K>,
-  value: AnyType<V>,
+  value: AnyType<V> & RequiredFields<Required>,
   options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
-): StoredMap<K, V> {
+): StoredMap<K, V> & RequiredFields<Required> {
   const rows = new DeclaredMap(name, key, value, options);
   if (phase.current === "migrating") watchWrites(name, rows);
   declareEditable({ name, options, rows });

@@ -20,10 +20,14 @@ export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = F
   }
 >;
 
-/** Tells tsc the fields that a write must have (store/table/upgrade-chain.ts). The method does not exist. */
+/** Tells tsc the fields that a write must have, in a row upgrade or a migration. The method does not exist. */
 export interface RequiredFields<Names> {
   "~required"?(names: Names): void;
 }
+
+/** The fields that a write to `Collection` must have, as far as tsc knows them. */
+export type RequiredBy<Collection> =
+  Collection extends RequiredFields<infer Names> ? Extract<Names, string> : never;
 
 /** The names of the fields that have no default, and are neither optional nor nullable. */
 export type RequiredNames<F extends Fields> = {

@@ -19,7 +19,5 @@ const migrated = table("migrated", t.uint(), Row);
 
 export default defineModule({
   stateVersion: 3,
-  migrateFrom: {
-    2: (cx) => migrated.migrate(cx, Old, ({ price, fee }) => ({ cents: toCents(price), fee, tags: [] })),
-  },
+  migrateFrom: { 2: (cx) => migrated.migrate(cx, Old, ({ price, fee }) => ({ cents: toCents(price), fee })) },
 });

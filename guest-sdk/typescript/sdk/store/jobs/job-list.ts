@@ -12,6 +12,7 @@ import { declareCollection, valuesOf } from "../collection.ts";
 import { type Entry, KEYS_ONLY } from "../cursor.ts";
 import { declareEditable, type EditOptions } from "../editable.ts";
 import { visit } from "../migration/budget.ts";
+import type { Converted } from "../migration/converted.ts";
 import { declareStored } from "../migration/stored.ts";
 import { convert, type Pass, rename } from "../migration.ts";
 import { Range } from "../range.ts";
@@ -93,7 +94,7 @@ export abstract class JobList<J> {
    * Call this before all other changes, and do not catch its exception. Much data takes several steps, and
    * each step calls the migration again.
    */
-  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W) => J): void {
+  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W) => Converted<J, this>): void {
     const { name, jobsPrefix, values } = this.records;
     const oldValues = valuesOf(name, jobType(old));
     // Converts jobs from the key `from` on, until the step's budget is spent. Returns the key at which to continue.

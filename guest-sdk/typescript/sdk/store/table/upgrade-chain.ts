@@ -3,7 +3,7 @@
 // A result must fit the next upgrade, or the table if there is none. A call of `upgrade` cannot know whether another
 // one follows. So if its result does not fit the table, it returns a type that can only continue the declaration.
 
-import type { RequiredFields } from "../../types/object.ts";
+import type { RequiredBy, RequiredFields } from "../../types/object.ts";
 import type { AnyType, Callback, Exact, KeyType } from "../../types/type.ts";
 import type { Searchable, SearchMethods, TextField } from "../search.ts";
 import type { IndexOptions, UpgradeOptions } from "../table.ts";
@@ -53,8 +53,6 @@ type IfFits<Result, Row, Required, Then, Else> = (Record<string, Then> & { wrong
 type Verdict<Result, Row, Required> = [true, Required] extends [Overlaps<Result, Row>, FieldsOf<Result>]
   ? string
   : "wrong";
-
-type RequiredBy<Rows> = Rows extends RequiredFields<infer Names> ? Extract<Names, string> : never;
 
 declare global {
   /** The check needs all upgrades in one chain of calls, which older projects may lack. So a project opts in. */
