@@ -53,6 +53,11 @@ version!(First() {
         }
         MOTTO.set(cx, &"onwards".to_owned())
     }
+
+    #[command]
+    fn unblock(cx: &mut Context<Self>, id: u32) -> Result<()> {
+        BLOCKED.remove(cx, &id).map(drop)
+    }
 });
 version!(OneWay(state_version = 2) {
     #[migrate(from = 1)]
@@ -80,6 +85,51 @@ version!(BothWays(state_version = 2) {
         })
     }
 });
+
+version!(Unblocking(state_version = 2) {
+    #[migrate(from = 1)]
+    fn up(cx: &mut Context<Self>) -> Result<()> {
+        cx.delete_collection("blocked")
+    }
+
+    #[migrate_down(to = 1)]
+    fn down(cx: &mut Context<Self>) -> Result<()> {
+        NAMES.migrate_each(cx, |cx, id, _| BLOCKED.insert(cx, &id).map(drop))
+    }
+});
+
+const NICKNAMES: Map<u32, String> = Map::new("nicknames");
+
+struct Plain;
+
+#[module(name = "clinic", collections(NAMES))]
+impl Plain {
+    #[init]
+    fn init(cx: &mut Context<Self>) -> Result<()> {
+        NAMES.insert(cx, &1, &"ann".to_owned())
+    }
+}
+
+/// Its rollback leaves the nicknames stored, and its next deployment overwrites them.
+struct Nicknaming;
+
+#[module(name = "clinic", state_version = 2, collections(NAMES, NICKNAMES))]
+impl Nicknaming {
+    #[command]
+    fn call_her(cx: &mut Context<Self>, nickname: String) -> Result<()> {
+        NICKNAMES.insert(cx, &1, &nickname)
+    }
+
+    #[migrate(from = 1)]
+    fn up(cx: &mut Context<Self>) -> Result<()> {
+        NAMES.migrate_each(cx, |cx, id, name| NICKNAMES.insert(cx, &id, &name))
+    }
+
+    #[migrate_down(to = 1)]
+    fn down(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+}
 
 struct Empty;
 
@@ -154,6 +204,25 @@ fn renamed_dropped_and_added_rows_need_no_consent() {
 fn rows_may_get_other_keys_unless_two_of_them_collide() {
     assert_eq!(names::<_, BothWays>(filled(["ann", "bob"])), [""; 0]);
     assert_eq!(names::<_, BothWays>(filled(["ann", "ann"])), ["names"]);
+}
+
+#[test]
+fn way_back_may_not_add_a_row() {
+    assert_eq!(names::<_, Unblocking>(filled(["ann", "bob"])), [""; 0]);
+    let mut sim = filled(["ann", "bob"]);
+    sim.unblock(2).unwrap();
+    assert_eq!(names::<_, Unblocking>(sim), ["blocked"]);
+}
+
+#[test]
+fn rollback_leaves_no_rows_that_the_next_deployment_would_overwrite() {
+    let with_nickname = |nickname: &str| {
+        let mut sim = Sim::native::<Plain>().upgrade_to::<Nicknaming>(b"").unwrap();
+        sim.call_her(nickname.to_owned()).unwrap();
+        sim
+    };
+    assert_eq!(names::<_, Plain>(with_nickname("ann")), [""; 0]);
+    assert_eq!(names::<_, Plain>(with_nickname("annie")), ["nicknames"]);
 }
 
 #[test]

@@ -21,6 +21,13 @@ struct Customer {
 }
 
 #[derive(Serialize, Deserialize)]
+struct ShortCustomer {
+    amount: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
 enum State {
     Active,
     Blocked,
@@ -43,6 +50,9 @@ fn back(new: Customer) -> Customer {
 
 const ONE_WAY: Upgrade<Customer, Customer> = Upgrade::new(2, forward);
 const BOTH_WAYS: Upgrade<Customer, Customer> = Upgrade::new(2, forward).back(back);
+const TO_SHORT: Upgrade<Customer, ShortCustomer> =
+    Upgrade::new(2, |old: Customer| ShortCustomer { amount: old.amount, limit: old.limit });
+const SHORT: Table<u64, ShortCustomer> = Table::new("customers", &[]).upgrades(&[&TO_SHORT]);
 const CUSTOMERS: Table<u64, Customer> = Table::new("customers", &[]);
 const UPGRADED: Table<u64, Customer> = Table::new("customers", &[]).upgrades(&[&ONE_WAY]);
 const REVERSIBLE: Table<u64, Customer> = Table::new("customers", &[]).upgrades(&[&BOTH_WAYS]);
@@ -71,6 +81,7 @@ version!(First(CUSTOMERS) {});
 version!(Upgrading(UPGRADED, state_version = 2) {});
 version!(UpgradingBack(REVERSIBLE, state_version = 2) {});
 version!(Dropping(UPGRADED, state_version = 2, dropped("customers.tags")) {});
+version!(DroppingRows(REVERSIBLE, state_version = 2, dropped("customers")) {});
 version!(Migrating(CUSTOMERS, state_version = 2) {
     #[migrate(from = 1)]
     fn up(cx: &mut Context<Self>) -> Result<()> {
@@ -88,6 +99,11 @@ version!(MigratingBack(CUSTOMERS, state_version = 2) {
         CUSTOMERS.migrate(cx, back)
     }
 });
+
+struct Shortening;
+
+#[module(name = "shop", state_version = 2, collections(SHORT))]
+impl Shortening {}
 
 /// The first customer has no limit, and the second one has the limit 0.
 fn customer(id: u64) -> Customer {
@@ -203,6 +219,17 @@ fn failing_way_back_proves_nothing() {
     BACK.set(|_| panic!("no way back"));
     assert_eq!(names::<_, UpgradingBack>(filled::<First>(2)), ["customers"]);
     assert_eq!(names::<_, MigratingBack>(filled::<First>(2)), ["customers"]);
+
+    // A dropped collection allows only the loss of whole rows.
+    let found = objections::<_, DroppingRows>(filled::<First>(2));
+    let example = "customers.amount: the conversion turns 1 into 100, at the key 1";
+    assert!(matches!(&found[..], [only] if only.contains(example)), "{found:?}");
+}
+
+#[test]
+fn null_that_the_new_type_leaves_out_is_kept() {
+    let removed = ["customers.credits", "customers.may_mail", "customers.state", "customers.tags"];
+    assert_eq!(names::<_, Shortening>(filled::<First>(2)), removed);
 }
 
 #[test]

@@ -106,6 +106,11 @@ version!(First(collections(CARDS, IDS, MAILS)) REMINDERS {
         MAILS.submit(cx, Job::new("mailer=v1", "hello".to_owned()))?;
         IDS.next(cx).map(drop)
     }
+
+    #[command]
+    fn clear_remark(cx: &mut Context<Self>, id: u32) -> Result<()> {
+        CARDS.insert(cx, &id, &Card { title: "a".to_owned(), remark: None })
+    }
 });
 // Lacks the remarks, the ids, the mails and the reminders.
 version!(Bare(collections(TITLES)) {});
@@ -310,6 +315,14 @@ fn migration_that_forgets_a_field_is_refused() {
 }
 
 #[test]
+fn migration_that_removes_only_nulls_is_refused() {
+    let mut sim = filled();
+    sim.clear_remark(12).unwrap();
+    let refusal = refusal::<_, Shortening>(sim);
+    assert!(refusal.contains("cards.remark: the conversion removes or moves null"), "{refusal}");
+}
+
+#[test]
 fn dropped_data_does_not_come_back_under_its_name() {
     let expected = [
         "ids: data that an earlier module has left here would come back",
@@ -429,7 +442,7 @@ fn loss_is_found_between_two_modules_without_a_description() {
     let refusal = refusal::<_, Released<Bare>>(released());
     let names: Vec<_> =
         changes(&refusal).into_iter().filter_map(|line| line.split(':').next()).collect();
-    assert_eq!(names, ["cards.remark", "ids", "mails"]);
+    assert_eq!(names, ["ids", "mails", "cards.remark"]);
     released().upgrade_to::<Released<WithRank>>(b"").unwrap();
 }
 

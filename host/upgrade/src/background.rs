@@ -114,9 +114,7 @@ pub fn timers(state: &dyn StateView) -> Result<Vec<BackgroundTimer>, Fault> {
     let name_start = keys::timer(&[]).len();
     let mut timers = Vec::new();
     // There is at most one timer for each table, so one batch of up to 1,000 entries is enough.
-    for (key, _) in
-        entries::Batches::new(state, entries::range_of(&prefix)).take_one()?.unwrap_or_default()
-    {
+    for (key, _) in entries::first_batch(state, &prefix)? {
         if let Some(Timer { due_us, first_due_us, .. }) = records::read(state, &key)? {
             let name = key[name_start..].to_vec();
             // A timer that fails is postponed, so it is then due later than it first was.

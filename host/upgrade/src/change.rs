@@ -1,8 +1,5 @@
 //! The findings of the check that precedes a deployment: the ways in which the *new* module can lose or reinterpret
 //! the data of the *old*, active one.
-//!
-//! A module converts its data with a *migration*, which runs at the activation, or with an *upgrade*, which converts an
-//! older row whenever it is read. Its *state version* is the number of its data's layout.
 
 use crate::objection::{Namespace, ObjectionKind};
 
@@ -29,8 +26,6 @@ pub(crate) enum Cause {
     RemovedTimers,
     /// The new module lacks a field that has a value.
     RemovedField,
-    /// The new module lacks a field or variant, and not all rows were searched for it.
-    Unchecked,
     /// The new module reads data that an earlier module has left, and that the old module ignores.
     Leftover,
     /// A stored `undefined` would be read as `null`. The TypeScript library of Quorate 0.1.2 stored both as `null`,
@@ -41,18 +36,14 @@ pub(crate) enum Cause {
     Moved(String),
     /// The collection changes its kind, for example from a map to a set.
     Kind { old: String, new: String },
-    /// The type of a collection's keys changes.
+    /// The type of the keys changes.
     Key { old: String, new: String },
-    /// The type of the keys of timers changes.
-    TimerKey { old: String, new: String },
     /// A different type or codec reads the same bytes.
     Meaning { old: String, new: String },
     /// The two modules read different values from the same row.
     Value { old: String, new: String },
     /// The new module cannot read a row, or does not write back the bytes that it has read.
     Bytes,
-    /// The new module traps while it rewrites the rows.
-    Uncompared,
     /// An upgrade to this version would convert rows that already have the new layout. For example, the new module
     /// adds an upgrade to version 2, although the old module already has the state version 2.
     LateUpgrade(u32),
@@ -62,8 +53,8 @@ pub(crate) enum Cause {
     Converted { old: String, new: Option<String> },
     /// A value, a row or a timer differs after a conversion and its way back. If `returned` is `None`, it is gone.
     Returned { original: String, returned: Option<String> },
-    /// A conversion changes values of this collection, and its way back fails with this message.
-    FailedWayBack(String),
+    /// A conversion changes values of this collection, and its way back fails.
+    FailedWayBack { example: Box<Finding>, failure: String },
 }
 
 impl Cause {
@@ -79,16 +70,14 @@ impl Cause {
             Self::RemovedCollection
                 | Self::RemovedTimers
                 | Self::RemovedField
-                | Self::Unchecked
                 | Self::Converted { .. }
                 | Self::Returned { .. }
-                | Self::FailedWayBack(_)
         )
     }
 
     pub(crate) fn kind(&self) -> ObjectionKind {
         match self {
-            Self::Converted { .. } | Self::FailedWayBack(_) => ObjectionKind::PossibleLoss,
+            Self::Converted { .. } | Self::FailedWayBack { .. } => ObjectionKind::PossibleLoss,
             Self::UnknownDefault => ObjectionKind::Unchecked,
             _ => ObjectionKind::Loss,
         }
@@ -105,20 +94,14 @@ impl Cause {
             Self::RemovedField => {
                 "the new module lacks this field, and would erase its values".into()
             }
-            Self::Unchecked => {
-                "the new module lacks this, and not all rows were searched for it".into()
-            }
             Self::Leftover => "data that an earlier module has left here would come back".into(),
             Self::Undefined => "a stored undefined would be read as null".into(),
             Self::Moved(other) => format!("the stored bytes would be read as {other}"),
             Self::Kind { old, new } => format!("the kind changes from {old} to {new}"),
-            Self::Key { old, new } | Self::TimerKey { old, new } => {
-                format!("the key changes from {old} to {new}")
-            }
+            Self::Key { old, new } => format!("the key changes from {old} to {new}"),
             Self::Meaning { old, new } => format!("the type changes from {old} to {new}"),
             Self::Value { old, new } => format!("{old} would be read as {new}"),
             Self::Bytes => "the new module does not read the value as it was written".into(),
-            Self::Uncompared => "the new module fails when it reads and writes the rows".into(),
             Self::LateUpgrade(version) => {
                 format!("the upgrade to version {version} would convert rows that are not older")
             }
@@ -137,11 +120,11 @@ impl Cause {
             Self::Returned { original, returned: None } => {
                 format!("after a conversion in both directions, {original} would not return")
             }
-            Self::FailedWayBack(failure) => {
-                format!(
-                    "the conversion changes values, and the opposite conversion fails: {failure}"
-                )
-            }
+            Self::FailedWayBack { example, failure } => format!(
+                "values change ({}: {}), and the opposite conversion fails: {failure}",
+                example.path,
+                example.text()
+            ),
         }
     }
 }

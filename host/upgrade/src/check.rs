@@ -170,16 +170,15 @@ impl Check<'_> {
         comparison.warnings.append(&mut findings.comparison.warnings);
         // A collection that the old module lists is reported as removed, which says the same.
         unlisted.retain(|one| comparison.objections.iter().all(|other| other.path != one.path));
-        for objection in [strays.changes, unlisted, findings.comparison.objections].concat() {
+        for objection in [strays.objections, unlisted, findings.comparison.objections].concat() {
             comparison.object(objection);
         }
-        findings.is_complete &= strays.is_complete && !comparison.is_unfinished;
+        findings.is_complete &= !strays.is_unfinished && !comparison.is_unfinished;
         findings.comparison = comparison;
         Ok(Some(findings))
     }
 
-    /// Compares what both modules read from the data. If only one of them describes its collections, those of the other
-    /// are guessed.
+    /// Compares what both modules read from the data. The collections of a module without a description are guessed.
     fn compare(
         &self,
         mut old: Replaced<'_>,
@@ -207,14 +206,13 @@ impl Check<'_> {
 
         let mut uncompared = Comparison::default();
         if !stored_modules::is_data_empty(deployment.before)? {
-            uncompared = undescribed::limits(deployment, &old.module, &new, from != to)?;
+            uncompared = undescribed::limits(&old.module, &new, from != to);
         }
-        match (old.module.is_described, new.is_described) {
-            (true, true) => {}
-            (true, false) => undescribed::guess_collections(deployment, &mut new, &old.module)?,
-            (false, true) => undescribed::guess_collections(deployment, &mut old.module, &new)?,
-            (false, false) => return Ok(Comparison { migrates, ..uncompared }),
+        if !old.module.is_described && !new.is_described && from != to {
+            return Ok(Comparison { migrates, ..uncompared });
         }
+        undescribed::guess_collections(deployment, &mut old.module, &new)?;
+        undescribed::guess_collections(deployment, &mut new, &old.module)?;
         let mut comparison = comparison::compare(&Pair::new(deployment, &old, &new)?, copy)?;
         comparison.objections.extend(uncompared.objections);
         comparison.warnings.extend(uncompared.warnings);

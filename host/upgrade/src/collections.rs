@@ -2,12 +2,7 @@
 //! of the check that a deployment loses no data. It decodes no values, and returns a [`Finding`] for each problem.
 //!
 //! Suppose that the new module stores the values of the map `prices` as strings instead of numbers. That is harmless if
-//! its migration converts every price. So the new module has been activated on a copy of the data, and
-//! `pair.deployment` has the states `before` and `after` this trial. ([`Pair`] also has the two modules.)
-//! A price is *converted* if the trial has written it. The two types are compared only if some price is not converted.
-//!
-//! The *entries* of a collection are all its stored keys. Its *rows* are those with the module's data, here the prices.
-//! A *derived* collection, such as an index of the prices, can be rebuilt from other data, so it cannot be lost.
+//! its migration converts every price. So the two types are compared only if the trial has left some price unwritten.
 
 use std::ptr;
 
@@ -21,7 +16,9 @@ use crate::types;
 
 /// Finds the collections and kinds of timers that have data, and that the new module lacks.
 pub(crate) fn find_removed(pair: &Pair<'_>) -> Result<Vec<Finding>, Fault> {
-    let may_leave_collections = may_leave_collections_behind(pair)?;
+    // A rollback may leave a collection such as `tags` stored for the next deployment. But if the earlier module has an
+    // empty collection `labels` of its own, the later one may have renamed that, and the earlier one would miss its data.
+    let may_leave_collections = pair.is_rollback && !adds_empty_collection(pair)?;
     let mut found = Vec::new();
     for old in &pair.old.description.collections {
         let is_kept = pair.new.description.find(&old.name, old.namespace()).is_some();
@@ -36,18 +33,6 @@ pub(crate) fn find_removed(pair: &Pair<'_>) -> Result<Vec<Finding>, Fault> {
         }
     }
     Ok(found)
-}
-
-/// Returns true if the new module may lack collections that have data. Only a rollback may do that.
-///
-/// Say that version 2 has added the collection `tags`, and the operator goes back to version 1. The data of `tags`
-/// stays for the next deployment, so nothing is lost.
-///
-/// But version 2 may also have renamed `labels` to `tags`. Version 1 would then miss its data. The sign of this is a
-/// collection that only version 1 has, and that is empty. In that case, the result is false.
-fn may_leave_collections_behind(pair: &Pair<'_>) -> Result<bool, Fault> {
-    let may_miss_renamed_data = adds_empty_collection(pair)?;
-    Ok(pair.is_rollback && !may_miss_renamed_data)
 }
 
 /// Returns true if a collection that only the new module has is empty, and the trial does not fill it. Timers and derived
@@ -120,63 +105,35 @@ pub(crate) fn compare(
     old: Option<&Collection>,
     new: &Collection,
 ) -> Result<Vec<Finding>, Fault> {
-    // If a module cannot describe its types, its collections were guessed from the stored data (`undescribed.rs`).
-    // They then have no types to compare.
+    // A guessed collection has no types to compare.
     if !pair.are_both_described() {
         return Ok(Vec::new());
     }
-    let Some(old) = old else { return find_leftover(pair, new) };
+    let Some(old) = old else {
+        // After a rollback, the module is expected to find the data that it has left under this name itself.
+        let should_be_empty = !pair.is_rollback && !new.is_derived() && !new.is_timers();
+        let has_leftover = should_be_empty && has_unconverted_entry(pair, &new.prefix())?;
+        return Ok(if has_leftover { vec![Cause::Leftover.at(&new.name)] } else { Vec::new() });
+    };
     if !has_entries(pair.deployment.before, old)? {
         return Ok(Vec::new());
     }
+    // A renamed collection has moved unchanged, so both its keys and its values have the old types.
     if old.name != new.name {
-        return compare_renamed(pair, old, new);
+        let (key, _) = first_row(pair.deployment.after, new)?.unwrap_or_default();
+        return Ok(
+            [compare_key_types(pair, old, new, &key)?, compare_value_types(old, new)].concat()
+        );
     }
-    if old.kind != new.kind {
-        return find_changed_kind(pair, old, new);
-    }
-    // A derived collection can be rebuilt, so its types may change.
-    if new.is_derived() {
-        return Ok(Vec::new());
-    }
-    compare_types_of_old_rows(pair, old, new)
-}
-
-/// Finds data that an earlier module has left under the name of a collection that the new module adds.
-fn find_leftover(pair: &Pair<'_>, new: &Collection) -> Result<Vec<Finding>, Fault> {
-    // After a rollback, the module is expected to find the data that it has left there itself.
-    let should_be_empty = !pair.is_rollback && !new.is_derived() && !new.is_timers();
-    if should_be_empty && has_unconverted_entry(pair, &new.prefix())? {
-        return Ok(vec![Cause::Leftover.at(&new.name)]);
-    }
-    Ok(Vec::new())
-}
-
-/// Reports a collection whose kind has changed, unless the migration has converted all its entries.
-fn find_changed_kind(
-    pair: &Pair<'_>,
-    old: &Collection,
-    new: &Collection,
-) -> Result<Vec<Finding>, Fault> {
-    // If the collection becomes an index, filling that index has already deleted the old entries. They are lost,
-    // although none is left to find.
-    if new.is_index() || has_unconverted_entry(pair, &new.prefix())? {
+    // If the collection becomes an index, filling that index has already deleted the old entries.
+    if old.kind != new.kind && (new.is_index() || has_unconverted_entry(pair, &new.prefix())?) {
         let cause = Cause::Kind { old: old.kind.clone(), new: new.kind.clone() };
         return Ok(vec![cause.at(&new.name)]);
     }
-    Ok(Vec::new())
-}
-
-/// The migration has moved all entries unchanged, so both their keys and their values have the old types.
-fn compare_renamed(
-    pair: &Pair<'_>,
-    old: &Collection,
-    new: &Collection,
-) -> Result<Vec<Finding>, Fault> {
-    let (key, _) = first_row(pair.deployment.after, new)?.unwrap_or_default();
-    let mut found = compare_key_types(pair, old, new, &key)?;
-    found.extend(compare_value_types(old, new));
-    Ok(found)
+    if old.kind != new.kind || new.is_derived() {
+        return Ok(Vec::new());
+    }
+    compare_types_of_old_rows(pair, old, new)
 }
 
 /// Compares the types of keys and values, each only if a row still has the old type.
@@ -186,21 +143,18 @@ fn compare_types_of_old_rows(
     new: &Collection,
 ) -> Result<Vec<Finding>, Fault> {
     let deployment = pair.deployment;
-    let prefix = new.rows_prefix();
     let mut found = Vec::new();
     // A key has the old type unless the migration has created it. So a written key still counts as old if it existed
     // before: the migration has then replaced only its value.
     let is_old_key = |key: &[u8]| {
         !(deployment.is_written)(key) || matches!(deployment.before.get(key), Ok(Some(_)))
     };
-    if let Some((key, _)) = entries::find(deployment.after, &prefix, is_old_key)? {
+    if let Some((key, _)) = entries::find(deployment.after, &new.rows_range(), is_old_key)? {
         found.extend(compare_key_types(pair, old, new, new.row_key(&key))?);
     }
-    if has_unconverted_entry(pair, &prefix)? {
+    if has_unconverted_entry(pair, &new.rows_prefix())? {
         found.extend(compare_value_types(old, new));
-        // Instead of a migration, the new module may have a *row upgrade*, which converts an old row when it is read.
-        // It must name a state version (the version of the data's layout) above that of the old module. An upgrade to
-        // version 2 comes too late if the old module is at version 2 already.
+        // A row upgrade to version 2 comes too late if the old module has the state version 2 already.
         if let Some(row_upgrade) = new.upgrade_for(old)
             && row_upgrade.version <= pair.old_state_version
         {
@@ -223,11 +177,7 @@ fn compare_key_types(
         Some(new_key) => new_key.types,
         None => "another type".to_owned(),
     };
-    let cause = if new.is_timers() {
-        Cause::TimerKey { old: old_key.types, new: new_types }
-    } else {
-        Cause::Key { old: old_key.types, new: new_types }
-    };
+    let cause = Cause::Key { old: old_key.types, new: new_types };
     Ok(vec![Finding { namespace: new.namespace(), row: Some(old_key.text), ..cause.at(&new.name) }])
 }
 
@@ -241,18 +191,20 @@ fn compare_value_types(old: &Collection, new: &Collection) -> Vec<Finding> {
     // upgrades these rows: then it is the input type of that upgrade. In a rollback, `old` has the upgrade.
     let old_type = old.type_for(new);
     let new_type = new.type_for(old);
-    types::compare(&new.codec, old_type, new_type, &new.name)
+    let mut found = types::compare(&new.codec, old_type, new_type, &new.name);
+    // A removed variant matters only if a row has it, and that row fails to decode.
+    found.retain(|finding| finding.cause != Cause::RemovedField);
+    found
 }
 
-fn has_entries(state: &dyn StateView, collection: &Collection) -> Result<bool, Fault> {
+pub(crate) fn has_entries(state: &dyn StateView, collection: &Collection) -> Result<bool, Fault> {
     Ok(entries::first(state, &collection.prefix())?.is_some())
 }
 
 /// Returns true if an entry with this prefix remains that the activation has not written.
 fn has_unconverted_entry(pair: &Pair<'_>, prefix: &[u8]) -> Result<bool, Fault> {
-    let deployment = pair.deployment;
-    let entry = entries::find(deployment.after, prefix, |key| !(deployment.is_written)(key))?;
-    Ok(entry.is_some())
+    let is_unconverted = |key: &[u8]| !(pair.deployment.is_written)(key);
+    Ok(entries::find(pair.deployment.after, &entries::range_of(prefix), is_unconverted)?.is_some())
 }
 
 /// Returns the first row of a collection. Its key lacks the collection's prefix.

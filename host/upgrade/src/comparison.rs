@@ -46,25 +46,15 @@ impl Comparison {
     }
 }
 
-/// A collection whose rows must be compared.
-struct RowSearch<'a> {
-    source: RowSource<'a>,
-    /// Fields and variants that the new type lacks. That is a loss only if some row has a value in them, which the
-    /// search finds out. If the search does not finish, all suspects are reported.
-    suspects: Vec<Finding>,
-}
-
 /// `copy` is the state of the trial, which the way back of a migration changes.
 pub(crate) fn compare(pair: &Pair<'_>, copy: &impl TrialState) -> Result<Comparison, Fault> {
     let mut comparison = Comparison { migrates: pair.migrates, ..Comparison::default() };
     let mut found = collections::find_removed(pair)?;
-    let mut searches = compare_descriptions(pair, &mut found)?;
+    let sources = compare_descriptions(pair, &mut found)?;
 
-    // Time may run out, so search the collections with suspects first.
-    searches.sort_by_key(|search| search.suspects.is_empty());
+    pair.supervisor().begin(Stage::Comparing, sources.iter().map(|source| source.count).sum());
     let mut results = Vec::new();
-    announce(pair, searches.iter().map(|search| &search.source))?;
-    for RowSearch { source, .. } in &searches {
+    for source in &sources {
         results.push(if pair.new.is_described {
             RowComparison::new(pair, source).run()?
         } else {
@@ -72,81 +62,55 @@ pub(crate) fn compare(pair: &Pair<'_>, copy: &impl TrialState) -> Result<Compari
         });
     }
 
-    let sources = searches.iter().map(|search| &search.source);
     let (doubted, doubts): (Vec<_>, Vec<_>) =
-        sources.zip(&mut results).filter(|(_, rows)| rows.needs_way_back).unzip();
+        sources.iter().zip(&mut results).filter(|(_, rows)| rows.needs_way_back).unzip();
     if let Some(way_back) = pair.way_back.filter(|_| !doubted.is_empty()) {
-        announce(pair, doubted.iter().copied())?;
+        pair.supervisor().begin(Stage::Comparing, doubted.iter().map(|source| source.count).sum());
         let returns = round_trip::run(pair, way_back, &doubted, copy)?;
         for ((source, rows), result) in doubted.into_iter().zip(doubts).zip(returns) {
             comparison.reversed.insert(source.stored.collection.prefix());
-            decide(source, rows, result);
+            decide(pair, source, rows, result);
         }
     }
 
-    let mut unfinished = Vec::new();
-    for (RowSearch { source, suspects }, rows) in searches.into_iter().zip(results) {
+    for rows in results {
         found.extend(rows.found);
-        // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.
-        if !rows.is_finished {
-            found.extend(suspects);
-            unfinished.push(source.name());
-        }
+        comparison.is_unfinished |= !rows.is_finished;
     }
     report_findings(pair, found, &mut comparison);
-    if !unfinished.is_empty() {
-        let names = unfinished.join(", ");
-        comparison
-            .warnings
-            .push(format!("only some rows were searched for lost values in: {names}"));
-        comparison.is_unfinished = true;
-    }
     Ok(comparison)
 }
 
 /// Replaces the doubts about the rows of `source` with the result of the way back.
-fn decide(source: &RowSource<'_>, rows: &mut RowFindings, result: Return) {
-    rows.found.retain(|finding| !matches!(finding.cause, Cause::Converted { .. }));
+fn decide(pair: &Pair<'_>, source: &RowSource<'_>, rows: &mut RowFindings, result: Return) {
+    let doubts: Vec<_> = rows.found.extract_if(.., |finding| pair.is_doubt(finding)).collect();
     match result {
         Return::Compared(lost) => {
-            rows.found.retain(|finding| finding.cause != Cause::RemovedField);
+            rows.found.retain(|finding| {
+                !matches!(finding.cause, Cause::RemovedField | Cause::Converted { .. })
+            });
             rows.found.extend(lost);
         }
+        // The search has ended at the first doubts, so the finding must name the whole collection.
         Return::Failed(failure) => {
-            let namespace = source.stored.collection.namespace();
-            rows.found
-                .push(Finding { namespace, ..Cause::FailedWayBack(failure).at(source.name()) });
+            let Some(example) = doubts.into_iter().next() else { return };
+            let namespace = example.namespace;
+            let cause = Cause::FailedWayBack { example: Box::new(example), failure };
+            rows.found.push(Finding { namespace, ..cause.at(source.name()) });
         }
         Return::Unfinished => rows.is_finished = false,
     }
-}
-
-/// Tells the supervisor how many rows will be compared.
-fn announce<'s, 'a: 's>(
-    pair: &Pair<'_>,
-    sources: impl Iterator<Item = &'s RowSource<'a>>,
-) -> Result<(), Fault> {
-    let mut rows = 0;
-    for source in sources {
-        let range = entries::range_of(&source.stored.collection.rows_prefix());
-        rows += entries::count(&*source.rows, &range, pair.supervisor())?;
-    }
-    pair.supervisor().begin(Stage::Comparing, rows);
-    Ok(())
 }
 
 /// Adds to `found` the changes that the descriptions prove. Returns the collections whose rows may show more.
 fn compare_descriptions<'a>(
     pair: &Pair<'a>,
     found: &mut Vec<Finding>,
-) -> Result<Vec<RowSearch<'a>>, Fault> {
-    let mut searches = Vec::new();
+) -> Result<Vec<RowSource<'a>>, Fault> {
+    let mut sources = Vec::new();
     let mut succeeded = BTreeSet::new();
     for Succession { old, new } in collections::successions(pair)? {
-        let findings = collections::compare(pair, old, new)?;
-        // `Unchecked` marks a field or variant that the new type lacks. Only the rows can show if that loses data.
-        let (suspects, proven): (Vec<_>, Vec<_>) =
-            findings.into_iter().partition(|finding| finding.cause == Cause::Unchecked);
+        let proven = collections::compare(pair, old, new)?;
         // If a change is proven already, search the rows for further ones only if they are JSON. Rows in a binary codec
         // have no field names, so they would show nothing new.
         let may_show_more = proven.is_empty() || new.is_json();
@@ -159,15 +123,13 @@ fn compare_descriptions<'a>(
         let is_same_kind = !pair.new.is_described || stored.collection.kind == new.collection.kind;
         let is_same_codec =
             !pair.new.is_described || stored.collection.codec == new.collection.codec;
-        let compares_unconverted =
-            may_show_more && is_same_kind && is_same_codec && stored.collection.has_values();
+        let compares_unconverted = may_show_more && is_same_codec && stored.collection.has_values();
         if is_same_kind {
             succeeded.extend(old.map(Collection::prefix));
-            let source = row_source(pair, stored, Some(new), compares_unconverted);
-            searches.extend(source.map(|source| RowSearch { source, suspects }));
+            sources.extend(row_source(pair, stored, Some(new), compares_unconverted)?);
         }
     }
-    // A migration may have removed the rows of the other collections, or moved them.
+    // A migration may have removed the rows of the other collections, moved them, or left them behind.
     for collection in &pair.old.description.collections {
         let is_reported_as_removed = found.iter().any(|finding| {
             matches!(finding.cause, Cause::RemovedCollection | Cause::RemovedTimers)
@@ -176,11 +138,10 @@ fn compare_descriptions<'a>(
         });
         let is_covered = is_reported_as_removed || succeeded.contains(&collection.prefix());
         if pair.are_both_described() && !is_covered {
-            let source = row_source(pair, Side { module: pair.old, collection }, None, false);
-            searches.extend(source.map(|source| RowSearch { source, suspects: Vec::new() }));
+            sources.extend(row_source(pair, Side { module: pair.old, collection }, None, false)?);
         }
     }
-    Ok(searches)
+    Ok(sources)
 }
 
 /// Returns `None` if no row of the collection needs a comparison.
@@ -189,15 +150,22 @@ fn row_source<'a>(
     stored: Side<'a>,
     new: Option<Side<'a>>,
     compares_unconverted: bool,
-) -> Option<RowSource<'a>> {
+) -> Result<Option<RowSource<'a>>, Fault> {
     let collection = stored.collection;
+    let namespace = collection.namespace();
     let is_written = pair.deployment.written.has_rows_of(collection);
+    let is_left_behind = pair.migrates
+        && pair.new.description.find(&collection.name, namespace).is_none()
+        && collections::has_entries(pair.deployment.after, collection)?;
     // A derived collection, such as an index, can be rebuilt.
-    if collection.is_derived() || !(is_written || compares_unconverted) {
-        return None;
+    if collection.is_derived() || !(is_written || is_left_behind || compares_unconverted) {
+        return Ok(None);
     }
-    let rows = (pair.deployment.rows_of)(&collection.name, collection.namespace())?;
-    Some(RowSource { stored, new, rows, compares_unconverted })
+    let Some(rows) = (pair.deployment.rows_of)(&collection.name, namespace) else {
+        return Ok(None);
+    };
+    let count = entries::count(&*rows, &collection.rows_range(), pair.supervisor())?;
+    Ok(Some(RowSource { stored, new, rows, count, is_left_behind, compares_unconverted }))
 }
 
 /// Reports the first finding of each kind at each path.

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::data_check::DataCheck;
-use quorate_core::memory::InMemoryState;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
 use crate::check::DataChanges;
 use crate::entries::{self, Batches};
 use crate::version::{Fuel, Version, smaller_batches};
-use crate::views::BatchView;
+use crate::views::batch_view;
 
 /// Adds the earlier index entries of the changed rows to `changes`. Such an entry may be stale for the new module,
 /// although the active one has left it alone. The module reveals the entries by looking them up.
@@ -28,8 +27,7 @@ pub(crate) fn with_earlier_entries(
         let mut batches = Batches::new(&*changed_rows, entries::data_range(&table.name));
         while let Some(rows) = batches.take_one()? {
             for part in smaller_batches(&rows) {
-                let batch = InMemoryState(part.iter().cloned().collect());
-                let view = Arc::new(BatchView { whole: lookups.clone(), batch });
+                let view = batch_view(lookups.clone(), part);
                 let mut progress = DataCheck::default();
                 while progress.add(new.check_data(
                     &progress.input(),

@@ -20,9 +20,6 @@ use crate::trial::{TrialState, WrittenCollections};
 use crate::version::Version;
 use crate::views::WrittenView;
 
-/// An experiment with a few rows is given up after this many steps.
-const SMALL_STEPS_MAX: u32 = 16;
-
 /// A loaded module with its manifest.
 #[derive(Clone, Copy)]
 pub(crate) struct Release<'a> {
@@ -86,16 +83,6 @@ impl<'a> Conversion<'a> {
             cursor = next;
         }
         Ok(Err("it does not end".to_owned()))
-    }
-
-    /// Like [`Conversion::run`], for a copy with only a few rows. Returns false if the conversion fails.
-    pub(crate) fn run_small(
-        &self,
-        copy: &SmallCopy,
-        written: &mut WrittenCollections,
-    ) -> Result<bool, Fault> {
-        let mut steps = 1..SMALL_STEPS_MAX;
-        Ok(self.run(copy, written, &mut || steps.next().is_some())?.is_ok())
     }
 }
 

@@ -44,10 +44,6 @@
 //! response   for each card: length u32 | new bytes, or only the length 0xffffffff if the card cannot be read
 //! ```
 //!
-//! Tag 20 has the same format, and is only for a table with a `version`. If the table upgrades an `OldCard` to a
-//! `Card`, then tag 17 returns an old row as a `Card`, while tag 20 leaves it an `OldCard`. Only nodes before release
-//! 0.3.0 use it.
-//!
 //! Tag 18 shows a key as text. Its input is `position u32 | key`, where the key lacks the prefix that all rows of the
 //! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
 //! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.

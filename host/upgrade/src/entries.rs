@@ -61,36 +61,28 @@ impl Collection {
         [self.prefix(), self.rows.clone()].concat()
     }
 
+    pub(crate) fn rows_range(&self) -> KeyRange {
+        range_of(&self.rows_prefix())
+    }
+
     /// Removes the [`rows_prefix`](Self::rows_prefix) from a key of the state, which must begin with it.
     pub(crate) fn row_key<'k>(&self, state_key: &'k [u8]) -> &'k [u8] {
         &state_key[self.rows_prefix().len()..]
     }
 }
 
-/// Visits the entries with `prefix`, from the key `start` on.
-fn scan(
-    state: &dyn StateView,
-    prefix: &[u8],
-    start: &[u8],
-    mut visit: impl FnMut(&[u8], &Value) -> Visit,
-) -> Result<(), Fault> {
-    state.scan(start, None, Order::Ascending, &mut |key, value| {
-        if key.starts_with(prefix) { visit(key, value) } else { Visit::Stop }
-    })
-}
-
 pub(crate) fn first(state: &dyn StateView, prefix: &[u8]) -> Result<Option<Entry>, Fault> {
-    find(state, prefix, |_| true)
+    find(state, &range_of(prefix), |_| true)
 }
 
-/// Returns the first entry with `prefix` whose key is wanted.
+/// Returns the first entry of a range whose key is wanted.
 pub(crate) fn find(
     state: &dyn StateView,
-    prefix: &[u8],
+    (start, end): &KeyRange,
     mut is_wanted: impl FnMut(&[u8]) -> bool,
 ) -> Result<Option<Entry>, Fault> {
     let mut found = None;
-    scan(state, prefix, prefix, |key, value| {
+    state.scan(start, Some(end), Order::Ascending, &mut |key, value| {
         if !is_wanted(key) {
             return Visit::More;
         }
@@ -98,6 +90,11 @@ pub(crate) fn find(
         Visit::Stop
     })?;
     Ok(found)
+}
+
+/// Returns the entries with `prefix`, as far as they fit into one batch.
+pub(crate) fn first_batch(state: &dyn StateView, prefix: &[u8]) -> Result<Vec<Entry>, Fault> {
+    Ok(Batches::new(state, range_of(prefix)).take_one()?.unwrap_or_default())
 }
 
 /// Reads a range in batches, each of which suits one call of a module.
@@ -134,16 +131,16 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Processes the entries with `prefix` on all threads, and passes the result for each batch to `collect`, in order.
+/// Processes the rows of `collection` on all threads, and passes the result for each batch to `collect`, in order.
 /// Returns false if the supervisor has stopped the work, which it can do only after the first batch.
 pub(crate) fn visit_batches<R: Send + Sync>(
     state: &dyn StateView,
-    prefix: &[u8],
+    collection: &Collection,
     supervisor: &dyn Supervisor,
     process: impl Fn(&[Entry]) -> Result<R, Fault> + Sync,
     mut collect: impl FnMut(R) -> Result<ControlFlow<()>, Fault>,
 ) -> Result<bool, Fault> {
-    let mut remaining = Batches::new(state, range_of(prefix));
+    let mut remaining = Batches::new(state, collection.rows_range());
     // `collect` often needs no more than the first batch.
     let mut count = 1;
     let mut goes_on = true;
@@ -181,9 +178,10 @@ pub(crate) fn count(
 pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<String>, Fault> {
     let root = prefix_of(namespace);
     let mut names = Vec::new();
-    let mut start = root.clone();
+    let mut remaining = range_of(&root);
     for _ in 0..NAMES_MAX {
-        let Some(key) = first_key_from(state, &root, &start)? else { break };
+        let Some((key, _)) = find(state, &remaining, |_| true)? else { break };
+        let key = &key[root.len()..];
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let ends_with_zero = name.len() < key.len();
         // A key without a zero byte belongs to no collection. An empty name is that of the libraries' own timers.
@@ -194,21 +192,7 @@ pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<S
             names.push(name.to_owned());
         }
         // Skip the rest of this collection. Its keys begin with `name | 0`, so they all sort before `name | 1`.
-        start = [&root, name, &[1]].concat();
+        remaining.0 = [&root, name, &[1]].concat();
     }
     Ok(names)
-}
-
-/// Returns the first key with `prefix` from `start` on, without that prefix.
-fn first_key_from(
-    state: &dyn StateView,
-    prefix: &[u8],
-    start: &[u8],
-) -> Result<Option<Vec<u8>>, Fault> {
-    let mut found = None;
-    scan(state, prefix, start, |key, _| {
-        found = Some(key[prefix.len()..].to_vec());
-        Visit::Stop
-    })?;
-    Ok(found)
 }

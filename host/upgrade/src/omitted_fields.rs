@@ -51,20 +51,14 @@ impl<'a> Defaults<'a> {
         may_omit.then(|| Self { side, left_out: Mutex::default() })
     }
 
-    /// Returns true if `row`, which the module has written, leaves out a field. `collection` begins the paths of `types`.
-    pub(crate) fn omits(&self, types: &ValueComparison, collection: &str, row: &[u8]) -> bool {
-        parse(row).is_some_and(|json| !self.omissions(types, collection, &json).is_empty())
+    /// Returns true if `row`, which the module has written, leaves out a field that is not optional.
+    pub(crate) fn omits(&self, types: &ValueComparison, row: &[u8]) -> bool {
+        let omissions = self.omissions(types, &parse(row).unwrap_or_default());
+        omissions.iter().any(|omission| !matches!(omission.field_type, Type::Optional(_)))
     }
 
-    fn omissions(
-        &self,
-        types: &ValueComparison,
-        collection: &str,
-        json: &Value,
-    ) -> Vec<Omission<'a>> {
-        let mut omissions = Vec::new();
-        find_omissions(types, &self.side.collection.value, json, collection, "", &mut omissions);
-        omissions
+    fn omissions(&self, types: &ValueComparison, json: &Value) -> Vec<Omission<'a>> {
+        find_omissions(types, &self.side.collection.value, json, &types.collection, "")
     }
 
     /// Adds the defaults to `json`, which is the parsed `row`. Returns the scalar fields whose default is not
@@ -72,23 +66,15 @@ impl<'a> Defaults<'a> {
     pub(crate) fn fill(
         &self,
         types: &ValueComparison,
-        collection: &str,
         row: &[u8],
         json: &mut Value,
     ) -> Result<Vec<DataPath>, Fault> {
-        let omissions = self.omissions(types, collection, json);
-        if omissions.is_empty() {
-            return Ok(Vec::new());
-        }
-        let unfilled = json.clone();
-        let mut known = self.left_out.lock().unwrap_or_else(PoisonError::into_inner);
         let mut unknown = Vec::new();
-        for omission in omissions {
+        for omission in self.omissions(types, json) {
+            let mut known = self.left_out.lock().unwrap_or_else(PoisonError::into_inner);
             let left_out = match known.entry(omission.path.clone()) {
                 Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => {
-                    entry.insert(self.try_candidates(&omission, row, &unfilled)?)
-                }
+                Entry::Vacant(entry) => entry.insert(self.try_candidates(&omission, row)?),
             };
             let is_scalar = omission.field_type.scalar_name().is_some_and(|name| name != "any");
             match left_out.as_slice() {
@@ -102,14 +88,9 @@ impl<'a> Defaults<'a> {
     }
 
     /// Inserts each candidate into the row, and returns those that the module leaves out again.
-    fn try_candidates(
-        &self,
-        omission: &Omission<'_>,
-        row: &[u8],
-        json: &Value,
-    ) -> Result<Vec<Value>, Fault> {
+    fn try_candidates(&self, omission: &Omission<'_>, row: &[u8]) -> Result<Vec<Value>, Fault> {
         let with_candidate = |candidate: &Value| {
-            let mut json = json.clone();
+            let mut json = parse(row).unwrap_or_default();
             omission.insert(&mut json, candidate);
             to_row(version_of(row), &json)
         };
@@ -143,27 +124,27 @@ fn find_omissions<'a>(
     value: &Value,
     path: &str,
     pointer: &str,
-    found: &mut Vec<Omission<'a>>,
-) {
+) -> Vec<Omission<'a>> {
     let is_nested = |value: &Value| value.is_array() || value.is_object();
+    let mut found = Vec::new();
     for (index, item) in value.as_array().into_iter().flatten().enumerate() {
         if is_nested(item)
             && let Some(item_type) = type_of_item(value_type, index)
         {
-            find_omissions(types, item_type, item, path, &format!("{pointer}/{index}"), found);
+            let pointer = format!("{pointer}/{index}");
+            found.extend(find_omissions(types, item_type, item, path, &pointer));
         }
     }
-    let Some(fields) = value.as_object() else { return };
+    let Some(fields) = value.as_object() else { return found };
     for (name, field) in fields.iter().filter(|(_, field)| is_nested(field)) {
         if let Some(field_type) = type_of_member(value_type, name) {
             let path = types.member_path(path, name);
-            find_omissions(types, field_type, field, &path, &member_pointer(pointer, name), found);
+            let pointer = member_pointer(pointer, name);
+            found.extend(find_omissions(types, field_type, field, &path, &pointer));
         }
     }
-    let Type::Object(members) = required(value_type) else { return };
-    let is_omitted = |member: &&Field| {
-        member.is_required && !member.names().any(|name| fields.contains_key(name))
-    };
+    let Type::Object(members) = required(value_type) else { return found };
+    let is_omitted = |member: &&Field| !member.names().any(|name| fields.contains_key(name));
     for member in members.iter().filter(is_omitted) {
         let is_shared = |name: &&str| types.is_in_both_types(&format!("{path}.{name}"));
         found.extend(member.names().find(is_shared).map(|name| Omission {
@@ -173,6 +154,7 @@ fn find_omissions<'a>(
             field_type: &member.ty,
         }));
     }
+    found
 }
 
 fn required(value_type: &Type) -> &Type {
@@ -204,6 +186,7 @@ fn candidates(field_type: &Type) -> Vec<Value> {
             let without_content = variants.iter().filter(|variant| variant.ty.is("null"));
             without_content.map(|variant| Value::from(variant.name.as_str())).collect()
         }
+        Type::Optional(_) => vec![Value::Null],
         Type::List(_) => vec![json!([])],
         Type::Map(..) | Type::Object(_) => vec![json!({})],
         Type::Boolean => vec![json!(false), json!(true)],

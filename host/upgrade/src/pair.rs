@@ -1,7 +1,4 @@
-//! The context that all steps of a comparison share: the two modules, and how they relate.
-//!
-//! The comparison finds stored data that the *new* module would lose. The *old* module is the active one. A module's
-//! *state version* numbers the layout of its data, and the data is converted only if that number changes.
+//! The context that all steps of a comparison share: the old and the new module, and how they relate.
 
 use std::sync::Arc;
 
@@ -9,7 +6,7 @@ use quorate_core::module::Manifest;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
 
-use crate::change::Finding;
+use crate::change::{Cause, Finding};
 use crate::check::Check;
 use crate::conversion::{Conversion, Release, runs_migration};
 use crate::objection::Namespace;
@@ -44,7 +41,7 @@ impl Replaced<'_> {
     }
 }
 
-/// The two modules of a [`Deployment`]. At least one of them can describe the types that it stores.
+/// The two modules of a [`Deployment`].
 pub(crate) struct Pair<'a> {
     pub(crate) deployment: &'a Deployment<'a>,
     pub(crate) old: &'a Version<'a>,
@@ -103,6 +100,11 @@ impl<'a> Pair<'a> {
 
     pub(crate) fn are_both_described(&self) -> bool {
         self.old.is_described && self.new.is_described
+    }
+
+    /// Returns true if only the way back can show that this finding is no loss.
+    pub(crate) fn is_doubt(&self, finding: &Finding) -> bool {
+        matches!(finding.cause, Cause::Converted { .. }) && self.dropped_path(finding).is_none()
     }
 
     /// Returns the entry of the new module's list `dropped` that allows this loss. A field covers the fields inside it,

@@ -10,14 +10,14 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules,
 };
-use quorate_core::module_input::{CallHeader, tag};
+use quorate_core::module_input::CallHeader;
 use quorate_core::state::{Fault, Order, StateView, Visit};
-use quorate_core::{keys, query};
+use quorate_core::{data_check, keys, query};
 use quorate_layout::tables::split_version;
 
 use crate::declared::{self, Declared};
 use crate::json::version_of;
-use crate::version::{RESPONSE_BYTES_MAX, REWRITE_VALUES, Rewritten};
+use crate::version::{RESPONSE_BYTES_MAX, REWRITE_VALUES, Rewritten, rewrite_body};
 
 /// [`RowReader::values`] passes this many rows in one call, which has the fuel of one command.
 const BATCH_ROWS: usize = 256;
@@ -95,11 +95,12 @@ impl<'a> RowReader<'a> {
             reading.rewritten = Some(rewritten);
         }
         if lists_entries {
-            let body = [collection.name.as_bytes(), key, value].map(with_length).concat();
-            let call = module.call(Export::CheckData, tag::LIST_ENTRIES, &body)?;
-            let response = reading.response_of(call).unwrap_or_default();
-            // Keys and values alternate.
-            reading.entries = fields_of(&response).step_by(2).map(<[u8]>::to_vec).collect();
+            let input = data_check::rows_input(&collection.name, [(key, value)].into_iter());
+            let response = reading.response_of(module.call(Export::CheckData, &input)?);
+            // A malformed response has no further entries.
+            let _ = data_check::visit_entries(&response.unwrap_or_default(), |entry, _| {
+                reading.entries.push(entry.to_vec());
+            });
         }
         Ok(reading)
     }
@@ -208,20 +209,6 @@ fn search(
     Ok(found)
 }
 
-fn with_length(field: &[u8]) -> Vec<u8> {
-    [&(field.len() as u32).to_le_bytes()[..], field].concat()
-}
-
-/// Splits a response into its fields, each of which follows its length.
-fn fields_of(mut response: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (length, rest) = response.split_first_chunk()?;
-        let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        response = rest;
-        Some(field)
-    })
-}
-
 #[derive(Debug)]
 struct RunningModule<'a> {
     modules: &'a dyn Modules,
@@ -240,8 +227,8 @@ impl RunningModule<'_> {
     ) -> Result<Option<Vec<u8>>, Fault> {
         let call = self.call_rewrite(position, &[value])?;
         let Some(response) = reading.response_of(call) else { return Ok(None) };
-        // The length that marks an unreadable row exceeds any response.
-        let rewritten = fields_of(&response).next();
+        let parsed = Rewritten::parse(&response, 1).unwrap_or_default();
+        let rewritten = parsed.get(0);
         if rewritten.is_none() {
             reading.failure = Some("the row has a wrong type, or its upgrade fails".to_owned());
         }
@@ -249,23 +236,20 @@ impl RunningModule<'_> {
     }
 
     fn call_rewrite(&mut self, position: usize, values: &[&[u8]]) -> Result<CallResult, Fault> {
-        let mut body = (position as u32).to_le_bytes().to_vec();
-        for value in values {
-            body.extend(with_length(value));
-        }
-        self.call(Export::Apply, REWRITE_VALUES, &body)
+        let body = rewrite_body(position as u32, values);
+        let input = CallHeader::default().input(REWRITE_VALUES, |input| input.extend(&body));
+        self.call(Export::Apply, &input)
     }
 
     /// Calls the module over empty data, with the fuel of a command.
-    fn call(&mut self, export: Export, tag: u8, body: &[u8]) -> Result<CallResult, Fault> {
+    fn call(&mut self, export: Export, input: &[u8]) -> Result<CallResult, Fault> {
         let instance = match &mut self.instance {
             Some(instance) => instance,
             None => self.instance.insert(self.modules.instantiate(self.hash, &self.limits)?),
         };
-        let input = CallHeader::default().input(tag, |input| input.extend_from_slice(body));
         let state = Arc::new(InMemoryState::default());
         let mut context = CallContext::new(state, Access::Reads, self.limits.clone());
-        let result = instance.call(export, &input, self.limits.fuel_per_command, &mut context)?;
+        let result = instance.call(export, input, self.limits.fuel_per_command, &mut context)?;
         if result.discard_instance {
             self.instance = None;
         }

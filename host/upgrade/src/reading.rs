@@ -21,7 +21,7 @@ use crate::plan::{Plan, RowState, Section, Task, is_staged};
 use crate::remedy::unreadable_hint;
 use crate::supervisor::Stage;
 use crate::version::{Fuel, Version, smaller_batches};
-use crate::views::BatchView;
+use crate::views::batch_view;
 
 const FUNCTION_HINT: &str =
     "correct the index or upgrade that fails at this row, or first correct the row";
@@ -277,8 +277,7 @@ impl Reader<'_> {
         batch: &[Entry],
         with_indexes: bool,
     ) -> Result<BatchResult, Fault> {
-        let shown = InMemoryState(batch.iter().cloned().collect());
-        let view = Arc::new(BatchView { whole: Arc::clone(whole), batch: shown });
+        let view = batch_view(Arc::clone(whole), batch);
         let last_key = module_key(&batch[batch.len() - 1]);
         let mut progress = DataCheck { is_unprepared: !with_indexes, ..DataCheck::default() };
         let mut has_more = true;

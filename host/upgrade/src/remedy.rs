@@ -2,6 +2,7 @@
 //! reinterpret. The advice has code in the module's own language.
 
 use crate::change::{Cause, Finding};
+use crate::objection::Namespace;
 use crate::pair::Pair;
 
 /// The code for the remedies, in one language.
@@ -56,35 +57,32 @@ pub(crate) fn remedy(finding: &Finding, pair: &Pair<'_>) -> String {
         Cause::RemovedTimers => {
             format!("to rename them, give the new ones .alias({path:?}). To drop them, add {dropped}")
         }
-        Cause::RemovedField | Cause::Unchecked => {
+        Cause::RemovedField => {
             format!("to rename it, give the new field {stored_name}. To drop it, add {dropped}")
         }
         Cause::Converted { .. } => format!(
             "write the conversion back ({back}), which shows that nothing is lost. To accept the change, add {dropped}"
         ),
-        Cause::Returned { .. } | Cause::FailedWayBack(_) => format!(
+        Cause::Returned { .. } => format!(
             "correct the conversion or the conversion back. To accept the change, add {dropped}"
         ),
+        Cause::FailedWayBack { .. } => format!("correct the conversion back ({back})"),
         Cause::UnknownDefault => "keep the default of the field as it is".into(),
-        // The new module would read data that some earlier module has left behind.
         Cause::Leftover => "use another name, or delete this data in a migration".into(),
-        // An upgrade, which converts an old row when it is read, would convert rows that already have the new layout.
         Cause::LateUpgrade(_) => {
             "give a new upgrade a new state version, and let migrations write through the table itself".into()
         }
-        // A stored `undefined` would be read as `null`.
         Cause::Undefined => "if null is wrong there, replace it in a migration".into(),
-        // A field or variant has moved, and a binary codec knows it only by its position.
         Cause::Moved(_) => {
             format!("keep the order, and rename with {stored_name}; or convert the values in a migration")
         }
-        Cause::TimerKey { .. } => {
+        Cause::Key { .. } if finding.namespace == Namespace::Timers => {
             "keep these timers until they have fired, and give the new ones another name".into()
         }
         Cause::Kind { .. } | Cause::Key { .. } => {
             "use a new name, and move the data there in a migration".into()
         }
-        Cause::Meaning { .. } | Cause::Value { .. } | Cause::Bytes | Cause::Uncompared => {
+        Cause::Meaning { .. } | Cause::Value { .. } | Cause::Bytes => {
             "keep the type with its defaults and aliases, or convert the values in a migration".into()
         }
     }

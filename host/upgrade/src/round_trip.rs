@@ -5,6 +5,7 @@
 //!
 //! The way back must return *all* rows of such a collection, also those that the conversion has left as they were. If a
 //! conversion turns null into 0, and its way back turns 0 into null, then each changed row returns, but a stored 0 does not.
+//! Nor may it add a row: a way back that gives each user a deleted role returns all members of that role, and too many.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::conversion::{Conversion, SmallCopy};
 use crate::description::Collection;
 use crate::entries::{self, Entry};
 use crate::json::{parse, shown};
-use crate::pair::Pair;
+use crate::pair::{Deployment, Pair};
 use crate::rows::{Examples, RowSource, concerns_stored_value, text_of};
 use crate::trial::{TrialState, WrittenCollections};
 use crate::values::ValueComparison;
@@ -37,7 +38,7 @@ pub(crate) enum Return {
 }
 
 /// A key of the state, and its new value.
-type Write = (Vec<u8>, Option<Value>);
+pub(crate) type Write = (Vec<u8>, Option<Value>);
 
 /// Returns the result for each of the `sources`. After a migration, this changes `copy`, the state of the trial.
 pub(crate) fn run(
@@ -56,11 +57,36 @@ pub(crate) fn run(
     let outcome = way_back.run(copy, &mut WrittenCollections::default(), &mut goes_on)?;
     let returned = copy.view();
     let of_source = |source: &&RowSource<'_>| match &outcome {
-        Ok(()) => compare(pair, source, |_| Ok(Ok(Arc::clone(&returned)))),
+        Ok(()) => {
+            let mut result = compare(pair, source, |_| Ok(Ok(Arc::clone(&returned))))?;
+            if let Return::Compared(lost) = &mut result {
+                lost.extend(find_added_row(pair, source, &*returned)?);
+            }
+            Ok(result)
+        }
         Err(_) if !goes_on() => Ok(Return::Unfinished),
         Err(failure) => Ok(Return::Failed(failure.clone())),
     };
     sources.iter().map(of_source).collect()
+}
+
+/// Finds a row that only the way back has written, in a collection that the migration has changed.
+fn find_added_row(
+    pair: &Pair<'_>,
+    source: &RowSource<'_>,
+    returned: &dyn StateView,
+) -> Result<Vec<Finding>, Fault> {
+    let Deployment { before, written, .. } = *pair.deployment;
+    let collection = source.stored.collection;
+    let is_added = |key: &[u8]| !written.has_key(key) && !matches!(before.get(key), Ok(Some(_)));
+    let mut examples = Examples::new(pair, source);
+    if written.has_rows_of(collection)
+        && let Some((key, _)) = entries::find(returned, &collection.rows_range(), is_added)?
+    {
+        let cause = Cause::Returned { original: text_of(None), returned: Some("a row".to_owned()) };
+        examples.add(cause.at(source.name()), &key);
+    }
+    examples.into_findings()
 }
 
 /// An upgrade depends only on its row. So each batch makes the trip alone, in memory, and on a thread of its own.
@@ -80,7 +106,7 @@ fn of_upgrade(
 }
 
 /// Returns the rows as the module would store them. A row that it cannot read is deleted.
-fn rewrite(side: Side<'_>, rows: &[Entry]) -> Result<Vec<Write>, Fault> {
+pub(crate) fn rewrite(side: Side<'_>, rows: &[Entry]) -> Result<Vec<Write>, Fault> {
     let rewritten = side.rewrite(rows.iter().map(|(_, value)| &**value))?;
     let write =
         |(index, (key, _)): (usize, &Entry)| (key.clone(), rewritten.get(index).map(Value::from));
@@ -117,8 +143,7 @@ fn rewrite_converted(
             copy.write(writes);
             copy.make_room().map(ControlFlow::Continue)
         };
-        let prefix = collection.rows_prefix();
-        if !entries::visit_batches(rows, &prefix, pair.supervisor(), process, store)? {
+        if !entries::visit_batches(rows, collection, pair.supervisor(), process, store)? {
             return Ok(false);
         }
         // The table's record says that its rows are still being converted, and a migration back would wait for that.
@@ -137,23 +162,22 @@ fn compare(
 ) -> Result<Return, Fault> {
     let trip = RoundTrip::new(source.stored, source.name());
     let process = |rows: &[Entry]| {
-        let returned = match convert_back(rows)? {
-            Ok(returned) => returned,
-            Err(failure) => return Ok(Err(failure)),
-        };
         let mut examples = Examples::new(pair, source);
-        trip.compare(rows, &*returned, |finding, key| examples.add(finding, key))?;
-        Ok(Ok(examples))
+        let returned = convert_back(rows)?;
+        if let Ok(returned) = &returned {
+            trip.compare(rows, &**returned, |finding, key| examples.add(finding, key))?;
+        }
+        Ok(returned.map(|_| examples))
     };
     let mut examples = Examples::new(pair, source);
     let mut failure = None;
-    let is_finished = source.visit(pair, process, |batch| {
-        match batch {
-            Ok(found) => examples.append(found),
-            Err(text) => failure = Some(text),
-        }
+    let collect = |batch: Result<_, String>| {
+        failure = batch.map(|found| examples.append(found)).err();
         Ok(if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
+    };
+    let RowSource { rows, stored, .. } = source;
+    let is_finished =
+        entries::visit_batches(&**rows, stored.collection, pair.supervisor(), process, collect)?;
     Ok(match failure {
         Some(failure) => Return::Failed(failure),
         None if is_finished => Return::Compared(examples.into_findings()?),
@@ -164,15 +188,14 @@ fn compare(
 /// Compares the rows of a module's collection with the same rows after a round trip.
 pub(crate) struct RoundTrip<'a> {
     side: Side<'a>,
-    /// Begins each path.
-    name: &'a str,
     values: ValueComparison,
 }
 
 impl<'a> RoundTrip<'a> {
-    pub(crate) fn new(side: Side<'a>, name: &'a str) -> Self {
+    /// `name` begins each path.
+    pub(crate) fn new(side: Side<'a>, name: &str) -> Self {
         let Collection { value, .. } = side.collection;
-        Self { side, name, values: ValueComparison::new(name, value, value) }
+        Self { side, values: ValueComparison::new(name, value, value) }
     }
 
     /// Reports each value of `rows` that `returned` lacks, with the key of its row.
@@ -183,9 +206,10 @@ impl<'a> RoundTrip<'a> {
         mut report: impl FnMut(Finding, &[u8]),
     ) -> Result<(), Fault> {
         let collection = self.side.collection;
+        let name = &self.values.collection;
         let of_row = |returned: Option<&str>| {
             let original = if collection.is_timers() { "a timer" } else { "a row" }.to_owned();
-            Cause::Returned { original, returned: returned.map(str::to_owned) }.at(self.name)
+            Cause::Returned { original, returned: returned.map(str::to_owned) }.at(name)
         };
         let mut differing = Vec::new();
         for (key, original) in rows {
@@ -215,8 +239,8 @@ impl<'a> RoundTrip<'a> {
                 report(of_row(Some("other bytes")), key);
                 continue;
             };
-            for change in self.values.changes(&original, &returned, None, self.name) {
-                if concerns_stored_value(collection, self.name, &change) {
+            for change in self.values.changes(&original, &returned, None, name) {
+                if concerns_stored_value(collection, name, &change) {
                     let original = text_of(change.old);
                     let cause = Cause::Returned { original, returned: change.new.map(shown) };
                     report(cause.at(&change.path), key);

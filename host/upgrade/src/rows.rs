@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::change::{Cause, Finding};
 use crate::description::Collection;
-use crate::entries::{self, Entry};
+use crate::entries::{Entry, visit_batches};
 use crate::json::{parse, shown, version_of};
 use crate::omitted_fields::Defaults;
 use crate::pair::Pair;
@@ -42,6 +42,9 @@ pub(crate) struct RowSource<'a> {
     pub(crate) new: Option<Side<'a>>,
     /// Shows the rows to compare, as they are before the trial.
     pub(crate) rows: Arc<dyn StateView>,
+    pub(crate) count: u64,
+    /// True if a rollback leaves the rows stored for the next deployment, whose migration may overwrite them.
+    pub(crate) is_left_behind: bool,
     /// False if the types already show all that a row without a conversion could.
     pub(crate) compares_unconverted: bool,
 }
@@ -50,17 +53,6 @@ impl<'a> RowSource<'a> {
     /// Returns the name with which paths begin. A renamed collection has its new name.
     pub(crate) fn name(&self) -> &'a str {
         &self.new.unwrap_or(self.stored).collection.name
-    }
-
-    /// Passes the result of `process` for each batch to `collect`. Returns false if the supervisor has stopped the work.
-    pub(crate) fn visit<R: Send + Sync>(
-        &self,
-        pair: &Pair<'_>,
-        process: impl Fn(&[Entry]) -> Result<R, Fault> + Sync,
-        collect: impl FnMut(R) -> Result<ControlFlow<()>, Fault>,
-    ) -> Result<bool, Fault> {
-        let prefix = self.stored.collection.rows_prefix();
-        entries::visit_batches(&*self.rows, &prefix, pair.supervisor(), process, collect)
     }
 }
 
@@ -82,16 +74,22 @@ impl<'a> Examples<'a> {
     pub(crate) fn add(&mut self, mut finding: Finding, key: &[u8]) {
         if let Some(dropped) = self.pair.dropped_path(&finding) {
             dropped.clone_into(&mut finding.path);
-        } else if self.found.len() >= PATHS_MAX && !self.has(&finding) {
+        } else if self.found.len() >= PATHS_MAX && self.position(&finding).is_none() {
             self.name.clone_into(&mut finding.path);
         }
-        if !self.has(&finding) {
-            self.found.push((finding, key.to_vec()));
+        // As an example, a null would suggest that no other value is affected.
+        let is_null = |finding: &Finding| matches!(&finding.cause, Cause::Converted { old, .. } if old == "null");
+        match self.position(&finding) {
+            None => self.found.push((finding, key.to_vec())),
+            Some(known) if is_null(&self.found[known].0) && !is_null(&finding) => {
+                self.found[known] = (finding, key.to_vec());
+            }
+            Some(_) => {}
         }
     }
 
-    fn has(&self, finding: &Finding) -> bool {
-        self.found.iter().any(|(known, _)| {
+    fn position(&self, finding: &Finding) -> Option<usize> {
+        self.found.iter().position(|(known, _)| {
             known.path == finding.path && discriminant(&known.cause) == discriminant(&finding.cause)
         })
     }
@@ -119,12 +117,6 @@ pub(crate) struct RowFindings {
     pub(crate) is_finished: bool,
     /// True if the way back must decide the doubts in `found`, and those in the rows that were not searched.
     pub(crate) needs_way_back: bool,
-}
-
-struct BatchFindings<'a> {
-    examples: Examples<'a>,
-    /// True if a conversion has changed a value that the new module does not drop on purpose.
-    has_converted_value: bool,
 }
 
 /// A row that has the same key after the trial.
@@ -180,21 +172,26 @@ impl<'a> RowComparison<'a> {
         let has_way_back = self.has_way_back();
         let mut examples = Examples::new(self.pair, self.source);
         let mut needs_way_back = false;
-        let collect = |batch: BatchFindings<'a>| {
-            examples.append(batch.examples);
-            needs_way_back = has_way_back && batch.has_converted_value;
+        let collect = |batch: Examples<'a>| {
+            needs_way_back =
+                has_way_back && batch.found.iter().any(|(finding, _)| self.pair.is_doubt(finding));
+            examples.append(batch);
             Ok(if needs_way_back { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         };
-        let is_finished = self.source.visit(self.pair, |rows| self.compare_batch(rows), collect)?;
+        let rows = &*self.source.rows;
+        let collection = self.source.stored.collection;
+        let process = |rows: &[Entry]| self.compare_batch(rows);
+        let is_finished =
+            visit_batches(rows, collection, self.pair.supervisor(), process, collect)?;
         let found = examples.into_findings()?;
         // A migration may have copied a removed field to another collection, without writing its row.
         let may_be_copied = |finding: &Finding| {
             finding.cause == Cause::RemovedField && self.pair.dropped_path(finding).is_none()
         };
-        let was_needed =
-            self.pair.check().reversed.contains(&self.source.stored.collection.prefix());
+        let was_needed = self.pair.check().reversed.contains(&collection.prefix());
+        let may_be_moved = self.pair.migrates && found.iter().any(may_be_copied);
         needs_way_back |=
-            has_way_back && (was_needed || (self.pair.migrates && found.iter().any(may_be_copied)));
+            has_way_back && (was_needed || may_be_moved || self.source.is_left_behind);
         Ok(RowFindings { found, is_finished, needs_way_back })
     }
 
@@ -206,24 +203,17 @@ impl<'a> RowComparison<'a> {
         self.pair.way_back.is_some() && self.old.is_some() && (self.pair.migrates || is_upgraded)
     }
 
-    fn compare_batch(&self, rows: &[Entry]) -> Result<BatchFindings<'a>, Fault> {
-        let examples = Examples::new(self.pair, self.source);
-        let mut found = BatchFindings { examples, has_converted_value: false };
+    fn compare_batch(&self, rows: &[Entry]) -> Result<Examples<'a>, Fault> {
+        let mut found = Examples::new(self.pair, self.source);
         let remaining = self.remaining_rows(rows, &mut found)?;
         let Some(new) = self.source.new.filter(|_| !remaining.is_empty()) else { return Ok(found) };
-        let converted = remaining.iter().map(|(_, after)| &**after);
-        let Some(by_new) = new.module.rewrite(new.collection, converted)? else {
-            // The new module has failed at the whole batch. The finding names its first row.
-            let (first_key, _) = &rows[0];
-            found.examples.add(Cause::Uncompared.at(self.name), first_key);
-            return Ok(found);
-        };
+        let by_new = new.rewrite(remaining.iter().map(|(_, after)| &**after))?;
         let by_old = self.rewrite_by_old(remaining.iter().map(|((_, stored), _)| &**stored))?;
 
         let mut differing = Vec::new();
         for (index, ((key, stored), after)) in remaining.iter().enumerate() {
             let Some(by_new) = by_new.get(index) else {
-                found.examples.add(Cause::Bytes.at(self.name), key);
+                found.add(Cause::Bytes.at(self.name), key);
                 continue;
             };
             let by_old = by_old.get(index).unwrap_or(stored);
@@ -234,7 +224,7 @@ impl<'a> RowComparison<'a> {
             // If the migration has lowered the row's version, the upgrade would convert the row a second time.
             let newest = new.collection.version();
             if self.is_json && is_migrated && version_of(after) < version_of(by_old).min(newest) {
-                found.examples.add(Cause::LateUpgrade(newest).at(self.name), key);
+                found.add(Cause::LateUpgrade(newest).at(self.name), key);
             }
             if is_converted {
                 self.check_converted(&row, &mut found)?;
@@ -252,7 +242,7 @@ impl<'a> RowComparison<'a> {
     fn remaining_rows<'r>(
         &self,
         rows: &'r [Entry],
-        found: &mut BatchFindings<'_>,
+        found: &mut Examples<'_>,
     ) -> Result<Vec<(&'r Entry, StoredValue)>, Fault> {
         let deployment = self.pair.deployment;
         let stored = self.source.stored.collection;
@@ -276,7 +266,7 @@ impl<'a> RowComparison<'a> {
                 after => {
                     let new = after.map(|_| "another one".to_owned());
                     let cause = Cause::Converted { old: what.to_owned(), new };
-                    self.add_converted(cause.at(self.name), key, found);
+                    found.add(cause.at(self.name), key);
                 }
             }
         }
@@ -287,31 +277,30 @@ impl<'a> RowComparison<'a> {
     fn parse_if_different(
         &self,
         row: &Row<'_>,
-        found: &mut BatchFindings<'_>,
+        found: &mut Examples<'_>,
     ) -> Result<Option<ParsedRow>, Fault> {
         let is_same = row.by_old == row.by_new;
-        let omits = |defaults: &Defaults<'_>| defaults.omits(&self.values, self.name, row.by_old);
+        let omits = |defaults: &Defaults<'_>| defaults.omits(&self.values, row.by_old);
         if is_same && !self.old_defaults.as_ref().is_some_and(omits) {
             return Ok(None);
         }
         let parse_json = |row: &[u8]| if self.is_json { parse(row) } else { None };
         let Some((mut old, mut new)) = parse_json(row.by_old).zip(parse_json(row.by_new)) else {
-            if row.is_converted {
-                let cause =
-                    Cause::Converted { old: "a row".into(), new: Some("other bytes".into()) };
-                self.add_converted(cause.at(self.name), row.key, found);
+            let cause = if row.is_converted {
+                Cause::Converted { old: "a row".into(), new: Some("other bytes".into()) }
             } else {
-                found.examples.add(Cause::Bytes.at(self.name), row.key);
-            }
+                Cause::Bytes
+            };
+            found.add(cause.at(self.name), row.key);
             return Ok(None);
         };
         if let Some(defaults) = &self.old_defaults {
-            for path in defaults.fill(&self.values, self.name, row.by_old, &mut old)? {
-                found.examples.add(Cause::UnknownDefault.at(&path), row.key);
+            for path in defaults.fill(&self.values, row.by_old, &mut old)? {
+                found.add(Cause::UnknownDefault.at(&path), row.key);
             }
         }
         if let Some(defaults) = &self.new_defaults {
-            defaults.fill(&self.values, self.name, row.by_new, &mut new)?;
+            defaults.fill(&self.values, row.by_new, &mut new)?;
         }
         if old == new {
             return Ok(None);
@@ -324,13 +313,13 @@ impl<'a> RowComparison<'a> {
             && let Some(stored) = parse(row.stored)
         {
             for leftover in self.values.leftovers(&stored, &old, &new, self.name) {
-                found.examples.add(leftover, row.key);
+                found.add(leftover, row.key);
             }
         }
         Ok(Some(ParsedRow { old, new }))
     }
 
-    fn check_converted(&self, row: &Row<'_>, found: &mut BatchFindings<'_>) -> Result<(), Fault> {
+    fn check_converted(&self, row: &Row<'_>, found: &mut Examples<'_>) -> Result<(), Fault> {
         // A conversion of undescribed rows has an objection of its own.
         if !self.pair.are_both_described() {
             return Ok(());
@@ -339,31 +328,20 @@ impl<'a> RowComparison<'a> {
             return Ok(());
         };
         for change in self.values.changes(&old, &new, None, self.name) {
-            if !concerns_stored_value(self.source.stored.collection, self.name, &change) {
-                continue;
-            }
-            let cause = Cause::Converted { old: text_of(change.old), new: change.new.map(shown) };
-            let finding = cause.at(&change.path);
-            if change.is_only_null() {
-                // Only a way back can show that this null differs from a missing field.
-                found.has_converted_value |= self.pair.dropped_path(&finding).is_none();
-            } else {
-                self.add_converted(finding, row.key, found);
+            if concerns_stored_value(self.source.stored.collection, self.name, &change) {
+                let cause =
+                    Cause::Converted { old: text_of(change.old), new: change.new.map(shown) };
+                found.add(cause.at(&change.path), row.key);
             }
         }
         Ok(())
-    }
-
-    fn add_converted(&self, finding: Finding, key: &[u8], found: &mut BatchFindings<'_>) {
-        found.has_converted_value |= self.pair.dropped_path(&finding).is_none();
-        found.examples.add(finding, key);
     }
 
     /// Finds the values that the new module drops or reads differently.
     fn check_unconverted(
         &self,
         differing: &[(Row<'_>, ParsedRow)],
-        found: &mut BatchFindings<'_>,
+        found: &mut Examples<'_>,
     ) -> Result<(), Fault> {
         let echoes = self.rewrite_by_old(differing.iter().map(|(row, _)| row.by_new))?;
         for (index, (row, ParsedRow { old, new })) in differing.iter().enumerate() {
@@ -373,7 +351,7 @@ impl<'a> RowComparison<'a> {
                     Some(new) => Cause::Value { old: text_of(change.old), new: shown(new) },
                     None => Cause::RemovedField,
                 };
-                found.examples.add(cause.at(&change.path), row.key);
+                found.add(cause.at(&change.path), row.key);
             }
         }
         Ok(())
@@ -381,13 +359,12 @@ impl<'a> RowComparison<'a> {
 
     /// Finds the nulls that may have been `undefined` when they were stored. The TypeScript library of release 0.1.2
     /// stored both as `null`.
-    fn check_undefined(&self, row: &Row<'_>, found: &mut BatchFindings<'_>) {
-        let may_have_undefined = !self.pair.old.is_described
-            && self.pair.new.description.language == "typescript"
-            && self.values.has_optional_fields();
+    fn check_undefined(&self, row: &Row<'_>, found: &mut Examples<'_>) {
+        let may_have_undefined =
+            !self.pair.old.is_described && self.pair.new.description.language == "typescript";
         if may_have_undefined && let Some(stored) = parse(row.stored) {
             for finding in self.values.undefined(&stored, self.name) {
-                found.examples.add(finding, row.key);
+                found.add(finding, row.key);
             }
         }
     }

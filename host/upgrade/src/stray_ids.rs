@@ -15,6 +15,7 @@ use quorate_layout::names::MOVED;
 use quorate_layout::place::{Place, key_hash, partition_of_hash};
 
 use crate::check::Check;
+use crate::comparison::Comparison;
 use crate::description::{Collection, Description, Namespace};
 use crate::entries::{self, Batches};
 use crate::objection::{Objection, ObjectionKind};
@@ -24,22 +25,16 @@ const REMEDY: &str = "give the function the row's owner as its partition key, or
      that the module draws; if the row has the id of a row that it follows, name the collection of that row with \
      `id_of` (`idOf` in TypeScript)";
 
-pub(crate) struct Strays {
-    /// Names the first stray of each collection.
-    pub(crate) changes: Vec<Objection>,
-    /// False if the supervisor has cut the search short.
-    pub(crate) is_complete: bool,
-}
-
+/// Objects to the first stray of each collection.
 pub(crate) fn find(
     check: &Check<'_>,
     plan: &Plan<'_>,
     old: &Description,
     new: &Description,
-) -> Result<Strays, Fault> {
-    let mut changes = Vec::new();
+) -> Result<Comparison, Fault> {
+    let mut strays = Comparison::default();
     let Some(place) = stored_place(&**check.after)?.filter(|place| place.count > 1) else {
-        return Ok(Strays { changes, is_complete: true });
+        return Ok(strays);
     };
     'collections: for name in &new.called_by_id {
         let Some(rows) = new.find(name, Namespace::Data) else { continue };
@@ -49,16 +44,16 @@ pub(crate) fn find(
             for id in batch.iter().filter_map(|(key, _)| id_in(rows, key)) {
                 let hash = forward(&*view, name, &id)?.unwrap_or_else(|| key_hash(&id));
                 if !place.owns(hash) {
-                    changes.push(change(name, &id, hash, &place));
+                    strays.object(objection(name, &id, hash, &place));
                     continue 'collections;
                 }
             }
             if !check.supervisor.goes_on(0) {
-                return Ok(Strays { changes, is_complete: false });
+                return Ok(Comparison { is_unfinished: true, ..strays });
             }
         }
     }
-    Ok(Strays { changes, is_complete: true })
+    Ok(strays)
 }
 
 /// Returns the hash to which a split has redirected an id (guest-sdk/src/split/forwards.rs).
@@ -95,7 +90,7 @@ fn id_text(key_type: &str, mut encoded: &[u8]) -> Option<String> {
     }
 }
 
-fn change(collection: &str, id: &str, hash: u32, place: &Place) -> Objection {
+fn objection(collection: &str, id: &str, hash: u32, place: &Place) -> Objection {
     let Place { partition, count, .. } = place;
     let other = partition_of_hash(hash, *count);
     let text = format!(

@@ -78,7 +78,7 @@ pub struct WrittenCollections {
     /// The names of the collections and indexes.
     names: BTreeSet<Vec<u8>>,
     has_timers: bool,
-    /// The hashes of the written keys of the data.
+    /// The hashes of the written keys.
     keys: HashSet<u64>,
 }
 
@@ -89,7 +89,10 @@ impl WrittenCollections {
     pub(crate) fn add(&mut self, state_key: &[u8]) {
         // The libraries' own timers have an empty name.
         let timers = keys::module_key_of_timer(state_key).map(collection_in);
-        self.has_timers |= timers.is_some_and(|name| !name.is_empty());
+        if timers.is_some_and(|name| !name.is_empty()) {
+            self.has_timers = true;
+            self.keys.insert(hash_of(state_key));
+        }
         let Some(name) = keys::module_key_of(state_key).map(collection_in) else { return };
         if name.starts_with(RESERVED_PREFIX.as_bytes()) {
             return;

@@ -15,8 +15,8 @@ use crate::description::is_number;
 /// error, although the meaning changes.
 const LOOKALIKES: [(&str, &str); 2] = [("timestamp", "number"), ("bytes", "string")];
 
-/// Returns the parts of `old` that `new` reads with a different meaning, or that `new` lacks. A missing part matters
-/// only if some row has a value there. This file reads no rows, so it reports such a part as [`Cause::Unchecked`].
+/// Returns the parts of `old` that `new` reads with a different meaning. With a binary codec, also returns each variant
+/// that `new` lacks, as [`Cause::RemovedField`].
 ///
 /// `path` is the name of the collection. Each finding extends it with field names, as in `cards.remark`.
 pub(crate) fn compare(codec: &str, old: &Type, new: &Type, path: &str) -> Vec<Finding> {
@@ -63,7 +63,7 @@ fn members_by_position(old: &[Field], new: &[Field], path: &str, found: &mut Vec
                 let names: Vec<_> = other.names().collect();
                 found.push(Cause::Moved(names.join(" or ")).at(&member_path));
             }
-            None => found.push(Cause::Unchecked.at(&member_path)),
+            None => found.push(Cause::RemovedField.at(&member_path)),
         }
     }
 }
@@ -135,26 +135,15 @@ fn map_by_name(key: &Type, value: &Type, readers: &[&Type], path: &str, found: &
             key_readers.push(reader_key);
         }
     }
-    let values_path = format!("{path}.*");
-    if key_readers.is_empty() {
-        // The new type is not a map. If it is a struct, it silently drops the keys that are not its fields.
-        found.push(Cause::Unchecked.at(&values_path));
-    }
     by_name(key, &key_readers, path, found);
-    by_name(value, &member_types(readers, None), &values_path, found);
+    by_name(value, &member_types(readers, None), &format!("{path}.*"), found);
 }
 
 fn members_by_name(members: &[Field], readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
-    // Skip the variants without content. Each is a plain string, which fails to decode if the new type lacks it.
-    for member in members.iter().filter(|member| !member.ty.is("null")) {
+    for member in members {
         for name in member.names() {
-            let member_path = format!("{path}.{name}");
             let member_readers = member_types(readers, Some(name));
-            if member_readers.is_empty() {
-                found.push(Cause::Unchecked.at(&member_path));
-            } else {
-                by_name(&member.ty, &member_readers, &member_path, found);
-            }
+            by_name(&member.ty, &member_readers, &format!("{path}.{name}"), found);
         }
     }
 }
@@ -216,9 +205,7 @@ fn member_types<'a>(readers: &[&'a Type], name: Option<&str>) -> Vec<&'a Type> {
 /// `{ kind: "square", … }`. Neither reads the other's values.
 fn have_different_tags(one: &Type, other: &Type) -> bool {
     let (Type::Object(fields), Type::Object(other_fields)) = (one, other) else { return false };
-    fields
-        .iter()
-        .any(|field| other_fields.iter().any(|other_field| are_different_tags(field, other_field)))
+    fields.iter().any(|one| other_fields.iter().any(|other| are_different_tags(one, other)))
 }
 
 /// Returns true if two fields are the same tag, such as `kind`, with different values: both have the same name and an

@@ -20,6 +20,8 @@ use crate::json::is_empty;
 /// Compares the values of one collection. Knows what the old and the new type have at each path.
 #[derive(Default)]
 pub(crate) struct ValueComparison {
+    /// The name with which each path begins.
+    pub(crate) collection: String,
     /// Paths at which either type has a map. In JSON, a map looks like a struct, but its keys are data.
     maps: BTreeSet<DataPath>,
     /// Paths at which the old type has a struct.
@@ -42,16 +44,9 @@ pub(crate) struct Change<'v> {
     pub(crate) new: Option<&'v Value>,
 }
 
-impl Change<'_> {
-    /// Returns true if a null has gone missing, or the reverse. That loses a value only if the type tells them apart.
-    pub(crate) fn is_only_null(&self) -> bool {
-        self.old.is_none_or(Value::is_null) && self.new.is_none_or(Value::is_null)
-    }
-}
-
 impl ValueComparison {
     pub(crate) fn new(collection: &str, old: &Type, new: &Type) -> Self {
-        let mut this = Self::default();
+        let mut this = Self { collection: collection.to_owned(), ..Self::default() };
         let mut old_members = BTreeMap::<DataPath, Vec<&Field>>::new();
         old.walk(collection, &mut |path, part| {
             this.old_paths.insert(path.to_owned());
@@ -80,11 +75,11 @@ impl ValueComparison {
         this
     }
 
-    /// An alias only renames a member if it does not merge two members of the old type.
+    /// An alias renames a member only if it stands for one member of the old type. Otherwise it may merge two values.
     fn add_aliases(&mut self, path: &str, member: &Field, old_members: &[&Field]) {
         let sources = old_members.iter().filter(|old| old.shares_name_with(member));
         let sources: BTreeSet<_> = sources.map(|old| &old.name).collect();
-        if !member.aliases.is_empty() && sources.len() <= 1 {
+        if !member.aliases.is_empty() && sources.len() == 1 {
             for name in member.names() {
                 let names = member.names().map(str::to_owned).collect();
                 self.aliases.insert(format!("{path}.{name}"), names);
@@ -99,10 +94,6 @@ impl ValueComparison {
 
     pub(crate) fn is_in_both_types(&self, path: &str) -> bool {
         self.old_paths.contains(path) && self.new_paths.contains(path)
-    }
-
-    pub(crate) fn has_optional_fields(&self) -> bool {
-        !self.optional.is_empty()
     }
 
     fn is_alias(&self, member_path: &str, name: &str) -> bool {
@@ -295,14 +286,15 @@ mod tests {
 
     #[test]
     fn alias_renames_a_variant_unless_it_merges_two() {
-        let state = |variants: Value| json!([[["state"], { "variants": variants }]]);
-        let new = state(json!([[["active", "blocked"], "null"]]));
+        let state = |state_type: Value| json!([[["state"], state_type]]);
+        let new = state(json!({ "variants": [[["active", "blocked"], "null"]] }));
         let changed_from = |old: Value| {
             let rows = [json!({ "state": "blocked" }), json!({ "state": "active" })];
             changed_paths([state(old), new.clone()], rows, Some(&Value::Null))
         };
-        assert_eq!(changed_from(json!([[["blocked"], "null"]])), [""; 0]);
-        let both = json!([[["active"], "null"], [["blocked"], "null"]]);
+        assert_eq!(changed_from(json!({ "variants": [[["blocked"], "null"]] })), [""; 0]);
+        let both = json!({ "variants": [[["active"], "null"], [["blocked"], "null"]] });
         assert_eq!(changed_from(both), ["users.state"]);
+        assert_eq!(changed_from(json!("string")), ["users.state"]);
     }
 }

@@ -1,8 +1,5 @@
 //! Asks one version of a module how it reads stored data. Before a deployment, the answers of the old and the new
 //! version are compared. `description.rs` specifies the questions and answers.
-//!
-//! Each question is a call of the module, which the module's library answers. A byte of the input, the *tag*, selects
-//! the question. The call runs outside the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -125,6 +122,17 @@ impl Side<'_> {
     }
 }
 
+/// Returns the body of a call that rewrites `values` of the collection at `position` in the module's description.
+pub(crate) fn rewrite_body(position: u32, values: &[&[u8]]) -> Vec<u8> {
+    let mut body = position.to_le_bytes().to_vec();
+    for value in values {
+        // A value has at most 8 MiB.
+        body.extend_from_slice(&(value.len() as u32).to_le_bytes());
+        body.extend_from_slice(value);
+    }
+    body
+}
+
 /// Divides a batch that has trapped. With eight parts instead of two, fewer calls trap again.
 pub(crate) fn smaller_batches<T>(batch: &[T]) -> impl Iterator<Item = &[T]> {
     batch.chunks(batch.len().div_ceil(8))
@@ -192,12 +200,7 @@ impl<'a> Version<'a> {
         if values.is_empty() {
             return Ok(Some(Rewritten::default()));
         }
-        let mut body = self.encoded_position(collection);
-        for value in values {
-            // A value has at most 8 MiB.
-            body.extend_from_slice(&(value.len() as u32).to_le_bytes());
-            body.extend_from_slice(value);
-        }
+        let body = rewrite_body(self.position(collection), values);
         if let Some(response) = self.ask(REWRITE_VALUES, &body, values.len())? {
             return Ok(Rewritten::parse(&response, values.len()));
         }
@@ -231,7 +234,7 @@ impl<'a> Version<'a> {
         collection: &Collection,
         key: &[u8],
     ) -> Result<Option<ShownKey>, Fault> {
-        let body = [&self.encoded_position(collection), key].concat();
+        let body = [&self.position(collection).to_le_bytes()[..], key].concat();
         let response = self.ask(SHOW_KEY, &body, 1)?.unwrap_or_default();
         let response = String::from_utf8_lossy(&response);
         let parts = response.split_once('\0');
@@ -311,13 +314,9 @@ impl<'a> Version<'a> {
 
     /// A request names a collection by its position in the module's description. A collection that is not from
     /// this description gets a position that no module has.
-    fn encoded_position(&self, collection: &Collection) -> Vec<u8> {
+    fn position(&self, collection: &Collection) -> u32 {
         let mut collections = self.description.collections.iter();
-        let position = match collections.position(|own| std::ptr::eq(own, collection)) {
-            Some(position) => position as u32,
-            None => u32::MAX,
-        };
-        position.to_le_bytes().to_vec()
+        collections.position(|own| std::ptr::eq(own, collection)).map_or(u32::MAX, |own| own as u32)
     }
 
     /// Calls the module over empty data. Returns `None` if the call fails.

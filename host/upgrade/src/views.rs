@@ -4,34 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use quorate_core::memory::InMemoryState;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
-/// Shows entries that have been read already.
-#[derive(Debug)]
-pub(crate) struct BatchView {
-    pub(crate) whole: Arc<dyn StateView>,
-    pub(crate) batch: InMemoryState,
-}
+use crate::entries::Entry;
 
-impl StateView for BatchView {
-    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        match self.batch.get(key)? {
-            Some(value) => Ok(Some(value)),
-            None => self.whole.get(key),
-        }
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        order: Order,
-        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
-    ) -> Result<(), Fault> {
-        self.batch.scan(start, end, order, visit)
-    }
+/// Returns a view that shows only the entries of `batch`, without reading them again.
+pub(crate) fn batch_view(whole: Arc<dyn StateView>, batch: &[Entry]) -> Arc<dyn StateView> {
+    let mut writes = Overlay::default();
+    batch.iter().for_each(|(key, value)| writes.put(key.as_slice(), Arc::clone(value)));
+    Arc::new(WrittenView { base: Arc::new(ChangedView { whole, keys: Arc::default() }), writes })
 }
 
 /// Shows only these keys.
@@ -99,6 +81,8 @@ impl StateView for WrittenView {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::memory::InMemoryState;
+
     use super::*;
     use crate::DataChanges;
 

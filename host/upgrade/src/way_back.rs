@@ -138,17 +138,16 @@ impl WayBack<'_> {
     /// Returns true if the modules give a made-up row different entries in `index`.
     fn computes_other_entries(&self, index: &Collection) -> Result<bool, Fault> {
         let table = index.index.as_ref().map_or("", |options| &options.table);
-        let find = |module: &'_ Version<'_>| {
-            let collection = module.description.find(table, Namespace::Data);
-            collection.filter(|_| module.description.lists_entries).map(Collection::version)
-        };
+        let [old, new] = [self.old, self.new].map(|module| {
+            module
+                .description
+                .find(table, Namespace::Data)
+                .filter(|_| module.description.lists_entries)
+        });
         // The entries of an upgraded row differ because the row does.
-        let Some(collection) = self.old.description.find(table, Namespace::Data) else {
-            return Ok(false);
-        };
-        if find(self.old).is_none() || find(self.old) != find(self.new) {
-            return Ok(false);
-        }
+        let is_comparable =
+            |old: &&Collection| new.is_some_and(|new| new.version() == old.version());
+        let Some(collection) = old.filter(is_comparable) else { return Ok(false) };
         for round in 0..samples::rounds(collection) {
             let side = Side { module: self.old, collection };
             let Some(row) = samples::row(side, round, &[])? else { continue };

@@ -10,11 +10,14 @@ use super::values_beyond;
 use crate::change::{Cause, DataPath, Finding};
 use crate::conversion::{Conversion, Release, SmallCopy};
 use crate::description::{Collection, Namespace};
-use crate::entries::{self, Batches, Entry};
-use crate::round_trip::RoundTrip;
+use crate::entries::{self, Entry};
+use crate::round_trip::{self, RoundTrip};
 use crate::samples;
 use crate::trial::{TrialState as _, WrittenCollections};
 use crate::version::{Side, Version};
+
+/// A conversion of the made-up rows is given up after this many steps.
+const STEPS_MAX: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct TriedConversion {
@@ -95,45 +98,48 @@ impl TriedConversion {
         later: Release<'_>,
         rows: Vec<Entry>,
     ) -> Result<Option<Vec<Finding>>, Fault> {
-        let back = Conversion::between(later, earlier, &[]);
-        let Some((back, forward)) = back.zip(Conversion::between(earlier, later, &[])) else {
-            return Ok(None);
-        };
         let before = Arc::new(InMemoryState(rows.into_iter().collect()));
         let copy = SmallCopy::new(before.clone());
-        let has_returned = back.run_small(&copy, &mut self.written)?
+        let has_returned = self.convert(later, earlier, &copy)?
             && self.rewrite_converted(earlier.module, &copy)?
-            && forward.run_small(&copy, &mut self.written)?;
+            && self.convert(earlier, later, &copy)?;
         if !has_returned {
             return Ok(None);
         }
         let returned = copy.into_view();
         let mut losses = Vec::new();
         let module = later.module;
-        for collection in &module.description.collections {
-            let mut rows = Batches::new(&*before, entries::range_of(&collection.rows_prefix()));
-            if self.converts(&collection.name)
-                && let Some(rows) = rows.take_one()?
-            {
-                let trip = RoundTrip::new(Side { module, collection }, &collection.name);
-                trip.compare(&rows, &*returned, |loss, _| losses.push(loss))?;
-            }
+        let collections = module.description.collections.iter();
+        for collection in collections.filter(|own| self.converts(&own.name)) {
+            let rows = entries::first_batch(&*before, &collection.rows_prefix())?;
+            let trip = RoundTrip::new(Side { module, collection }, &collection.name);
+            trip.compare(&rows, &*returned, |loss, _| losses.push(loss))?;
         }
         Ok(Some(losses))
     }
 
+    /// Returns false if there is no such conversion, or if it fails.
+    fn convert(
+        &mut self,
+        from: Release<'_>,
+        to: Release<'_>,
+        copy: &SmallCopy,
+    ) -> Result<bool, Fault> {
+        let Some(conversion) = Conversion::between(from, to, &[]) else { return Ok(false) };
+        let mut steps = 1..STEPS_MAX;
+        Ok(conversion.run(copy, &mut self.written, &mut || steps.next().is_some())?.is_ok())
+    }
+
     /// Lets the old module write the converted rows again, as its commands would. Returns false if it cannot read one.
     fn rewrite_converted(&self, module: &Version<'_>, copy: &SmallCopy) -> Result<bool, Fault> {
-        let view = copy.view();
         let collections = module.description.collections.iter();
         for collection in collections.filter(|own| own.is_json() && self.converts(&own.name)) {
-            let mut rows = Batches::new(&*view, entries::range_of(&collection.rows_prefix()));
-            for (key, value) in rows.take_one()?.unwrap_or_default() {
-                let Some(rewritten) = Side { module, collection }.rewrite_one(&value)? else {
-                    return Ok(false);
-                };
-                copy.write([(key, Some(rewritten.into()))]);
+            let rows = entries::first_batch(&*copy.view(), &collection.rows_prefix())?;
+            let writes = round_trip::rewrite(Side { module, collection }, &rows)?;
+            if writes.iter().any(|(_, value)| value.is_none()) {
+                return Ok(false);
             }
+            copy.write(writes);
         }
         Ok(true)
     }
