@@ -205,8 +205,8 @@ fn apply<M: Module>(
         },
         // Before a deployment, the host compares how the two modules read the stored data.
         Call::DescribeTypes => Ok(Returned::Response(stored::describe::<M>())),
-        Call::RewriteValues { position, values, runs_upgrades } => {
-            Ok(Returned::Response(stored::rewrite_values::<M>(position, &values, runs_upgrades)))
+        Call::RewriteValues { position, values } => {
+            Ok(Returned::Response(stored::rewrite_values::<M>(position, &values)))
         }
         Call::ShowKey { position, key } => {
             Ok(Returned::Response(stored::show_key::<M>(position, key)))

@@ -116,8 +116,6 @@ pub(crate) enum Call<'a> {
     RewriteValues {
         position: u32,
         values: Vec<&'a [u8]>,
-        /// True to convert old rows to the newest version. Otherwise each row keeps its version.
-        runs_upgrades: bool,
     },
     /// Decode a key of the collection at `position`, and show it as text.
     ShowKey {
@@ -277,8 +275,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         13 => Call::SessionGone,
         15 => Call::Describe,
         16 => Call::DescribeTypes,
-        17 | 20 => Call::RewriteValues {
-            runs_upgrades: tag == 17,
+        17 => Call::RewriteValues {
             position: reader.u32()?,
             values: std::iter::from_fn(|| reader.bytes()).collect(),
         },

@@ -64,8 +64,6 @@ const Tag = {
   showKey: 18,
   /** Report to operators which tables still upgrade their rows or fill an index. */
   describeBackgroundWork: 19,
-  /** As `rewriteValues`, but old rows are not upgraded. */
-  rewriteInOwnVersion: 20,
   /** An operator corrects a row, or has a failed job tried again. */
   correction: 21,
   /** The three calls with which the host divides the data between two partitions (split/declarations.ts). */
@@ -197,9 +195,7 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     case Tag.describeTypes:
       return describeTypes(versions, module.dropped);
     case Tag.rewriteValues:
-      return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: true });
-    case Tag.rewriteInOwnVersion:
-      return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: false });
+      return rewriteValues(input.integer(4), input.rest());
     case Tag.showKey:
       return showKey(input.integer(4), input.rest());
     case Tag.describeBackgroundWork:

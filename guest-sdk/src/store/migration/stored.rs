@@ -157,14 +157,8 @@ impl Stored {
         Self { versions, ..self }
     }
 
-    /// Returns a value as this module would store it, or `None` if it cannot read the value.
-    ///
-    /// A table's row may have an older version than the module. With `runs_upgrades`, it is converted to the newest
-    /// version. Otherwise it keeps its version, and is decoded and encoded with the type of that version.
-    fn rewritten(&self, value: &[u8], runs_upgrades: bool) -> Option<Vec<u8>> {
-        if !runs_upgrades && let Some(upgrade) = self.versions.next_upgrade(value) {
-            return upgrade.rewrite_old(value);
-        }
+    /// Returns a value as this module would store it, in the newest version. Returns `None` if it cannot read the value.
+    fn rewritten(&self, value: &[u8]) -> Option<Vec<u8>> {
         let upgraded = self.versions.upgraded(Name(self.name), value).ok()?;
         Some(with_version(self.versions.newest(), (self.rewrite)(&upgraded)?))
     }
@@ -298,15 +292,11 @@ pub(super) fn describe_list(list: &[Stored]) -> Vec<u8> {
 
 /// Decodes and encodes values of the collection at `position` in the list of [`describe`]. The response
 /// has the length and the bytes of each result, or [`UNREADABLE`].
-pub(crate) fn rewrite_values<M: Module>(
-    position: u32,
-    values: &[&[u8]],
-    runs_upgrades: bool,
-) -> Vec<u8> {
+pub(crate) fn rewrite_values<M: Module>(position: u32, values: &[&[u8]]) -> Vec<u8> {
     let stored = all::<M>()[position as usize];
     let mut response = Vec::new();
     for value in values {
-        match stored.rewritten(value, runs_upgrades) {
+        match stored.rewritten(value) {
             Some(rewritten) => {
                 response.extend((rewritten.len() as u32).to_le_bytes());
                 response.extend(rewritten);

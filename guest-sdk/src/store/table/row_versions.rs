@@ -83,10 +83,6 @@ pub trait ConvertRow: Sync + RefUnwindSafe {
     /// Converts a row from the new type to the old one.
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
 
-    /// Decodes a row with the old type, and encodes it again. The check before a deployment compares the result with
-    /// the row, to see what that type would lose. Returns `None` if either step fails.
-    fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>>;
-
     /// Describes the old type for the check before a deployment.
     fn describe_old_type(&self) -> String;
 }
@@ -102,7 +98,7 @@ impl<Old, New> Upgrade<Old, New> {
         Self { version, has_back: false, functions: UpgradeFunctions { forward, back: None } }
     }
 
-    /// Adds the way back, which a rollback needs. Commands wait while it converts the rows.
+    /// Adds the way back, which shows a deployment that no value is lost. A rollback runs it while commands wait.
     #[must_use]
     pub const fn back(mut self, back: fn(New) -> Old) -> Self {
         self.has_back = true;
@@ -114,12 +110,6 @@ impl<Old, New> Upgrade<Old, New> {
 impl AnyUpgrade {
     pub(crate) const fn has_back(&self) -> bool {
         self.has_back
-    }
-
-    /// As [`ConvertRow::rewrite_old`], but for a stored row, whose prefix with the version is kept.
-    pub(in crate::store) fn rewrite_old(&self, stored: &[u8]) -> Option<Vec<u8>> {
-        let VersionedRow { version, json } = split_version(stored);
-        Some(with_version(version, self.functions.rewrite_old(json)?))
     }
 }
 
@@ -140,11 +130,6 @@ where
 
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>> {
         convert(Name(table), json, self.back.expect("only an upgrade with a way back is undone"))
-    }
-
-    fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>> {
-        let old: Old = Json::__decode_stored(json.into()).ok()?;
-        Json::encode(&old).ok()
     }
 
     fn describe_old_type(&self) -> String {
@@ -211,12 +196,6 @@ impl RowVersions {
             at += 1;
         }
         None
-    }
-
-    /// Returns the first upgrade that a stored row needs.
-    pub(in crate::store) fn next_upgrade(self, stored: &[u8]) -> Option<&'static AnyUpgrade> {
-        let version = split_version(stored).version;
-        self.upgrades.iter().copied().find(|upgrade| upgrade.version > version)
     }
 
     pub(in crate::store) fn decode<V, C: Codec<V>>(self, table: Name, stored: &[u8]) -> Result<V> {

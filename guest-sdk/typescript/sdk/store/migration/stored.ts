@@ -106,18 +106,17 @@ export function describeTypes(stateVersions: StateVersions, dropped: readonly st
 }
 
 /**
- * Decodes each value, and encodes it again. With `runsUpgrades`, an old row of a table comes back in the newest
- * version. Otherwise it keeps its version.
+ * Decodes each value, and encodes it again. An old row of a table comes back in the newest version.
  *
  * `position` is that of the collection in `describeTypes`. In the input and in the response, each value follows its
  * length in four bytes.
  */
-export function rewriteValues(position: number, input: Bytes, options: { runsUpgrades: boolean }): Bytes {
+export function rewriteValues(position: number, input: Bytes): Bytes {
   const { name, value: type, versions } = registry.stored[position] as Stored;
   const values = versions ?? (type && valuesOf(name, type));
   const rewrite = (value: Bytes): Bytes => {
-    const inOldVersion = options.runsUpgrades ? undefined : versions?.rewriteOld(value);
-    if (inOldVersion !== undefined) return inOldVersion;
+    // An upgrade encodes its result itself.
+    if (versions && !value.startsWith(versions.mark)) return versions.mark + versions.upgraded(value);
     // Sets and indexes have no values.
     return values ? values.encode(values.decode(value)) : "";
   };

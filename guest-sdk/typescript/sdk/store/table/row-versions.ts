@@ -126,7 +126,7 @@ export class RowVersions<V> implements Values<V> {
   upgraded(stored: Bytes): Bytes {
     const { upgrades } = this;
     const hasMark = stored.charCodeAt(0) === LETTER_V;
-    // Each call counts, because a deployment runs this five times for each row.
+    // Each call counts, because a deployment runs this three times for each row.
     const version = hasMark || this.oldest > 1 ? this.#knownVersionOf(stored) : 1;
     let json = hasMark ? withoutVersion(stored) : stored;
     for (let at = 0; at < upgrades.length; at++) {
@@ -137,16 +137,6 @@ export class RowVersions<V> implements Values<V> {
       if (upgrade.mark.length + json.length > VALUE_BYTES_MAX) marked(upgrade.mark, json);
     }
     return json;
-  }
-
-  /** Decodes an old row and encodes it again, without upgrading it. Returns `undefined` for the newest version. */
-  rewriteOld(stored: Bytes): Bytes | undefined {
-    const version = this.#knownVersionOf(stored);
-    // The next upgrade that the row needs has the codec for the row's present version.
-    const values = this.upgrades.find((upgrade) => upgrade.version > version)?.oldValues;
-    if (!values) return undefined;
-    const row = values.decode(withoutVersion(stored));
-    return marked(markOf(version), values.encode(row));
   }
 
   /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
