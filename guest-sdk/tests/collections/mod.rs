@@ -15,6 +15,7 @@ mod kept_values;
 mod late_migrations;
 mod live_sessions;
 mod lost_data;
+mod manual_conversions;
 mod meanings;
 mod model;
 mod objections;

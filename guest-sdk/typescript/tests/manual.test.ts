@@ -53,6 +53,43 @@ function writeExamples() {
   }
 }
 
+/** The tables that docs/build/migrations.md converts, each with the type and a row of its first version. */
+const CONVERTED = [
+  { name: "accounts", type: "{ owner: t.string(), euros: t.uint() }", row: `{ owner: "ann", euros: 19 }` },
+  {
+    name: "patients",
+    type: "{ name: t.string(), history: t.string() }",
+    row: `{ name: "ann", history: "flu" }`,
+  },
+];
+
+/** Writes a test for each of these conversions, which must need no consent in either direction. */
+function writeConversionTests() {
+  const page = readFileSync(inRepository("docs/build/migrations.md"), "utf8");
+  const modules = [...page.matchAll(/^```ts\n(import .*?)^```/gms)].map(([, code = ""]) => code);
+  assert.equal(modules.length, CONVERTED.length, "each module of the page needs a first version");
+  for (const [at, { name, type, row }] of CONVERTED.entries()) {
+    const first = `import { defineModule, t, table } from "quorate";
+      const rows = table("${name}", t.uint(), t.object(${type}));
+      export default defineModule({ init: (cx) => rows.set(cx, 1, ${row}) });`;
+    const conversion = `import assert from "node:assert/strict";
+      import { test } from "node:test";
+      import { simulate } from "quorate/test";
+      import first from "./modules/${name}-1.ts";
+      import second from "./modules/${name}-2.ts";
+      test("${name} are converted without consent", async () => {
+        const sim = await simulate(first, { module: "${name}-1" });
+        await sim.upgrade(second, { module: "${name}-2" });
+        assert.deepEqual(sim.upgradeWarnings, []);
+        await sim.advance(1000);
+        await sim.upgrade(first, { module: "${name}-1" });
+      });`;
+    writeFileSync(join(project, `tests/modules/${name}-1.ts`), first);
+    writeFileSync(join(project, `tests/modules/${name}-2.ts`), modules[at] ?? "");
+    writeFileSync(join(project, `tests/${name}.test.ts`), conversion);
+  }
+}
+
 test("the code of the manual compiles, and passes its tests", () => {
   rmSync(project, { recursive: true, force: true });
   quorate("new", project, "--language", "ts");
@@ -63,8 +100,9 @@ test("the code of the manual compiles, and passes its tests", () => {
   const manual = readFileSync(inRepository("docs/start/typescript.md"), "utf8");
   followTutorial(manual, module);
   writeExamples();
+  writeConversionTests();
   // The command builds all these modules, and each test of the tutorial must pass.
-  const tests = manual.match(/^test\(/gm)?.length;
+  const tests = (manual.match(/^test\(/gm)?.length ?? 0) + CONVERTED.length;
   assert.match(
     quorate("module", "test", project, "--", "--test-reporter=tap"),
     new RegExp(`^# pass ${tests}$`, "m"),
