@@ -84,16 +84,30 @@ impl KeyedCommand {
     pub async fn send(self: &Arc<Self>, client: &Client) -> Result<AppliedCommand, CallError> {
         let deadline = deadline(client.call_timeout);
         let timed = || client.with_call_timeout(deadline.saturating_duration_since(Instant::now()));
-        let known_module = *client.task.module.borrow();
-        let mut module = match known_module {
-            Some(module) => module,
-            None => describe(&timed()).await?.module,
-        };
+        loop {
+            let module = known_module(&timed()).await?;
+            if let Some(result) = self.send_to_module(&timed(), module).await.transpose() {
+                return result;
+            }
+        }
+    }
+
+    /// Like [`Self::send`], for a payload that only `module` may read. Returns `None` if a different module is active.
+    ///
+    /// # Errors
+    /// The same as [`Self::send`].
+    pub async fn send_to_module(
+        self: &Arc<Self>,
+        client: &Client,
+        module: [u8; 32],
+    ) -> Result<Option<AppliedCommand>, CallError> {
+        let deadline = deadline(client.call_timeout);
+        let timed = || client.with_call_timeout(deadline.saturating_duration_since(Instant::now()));
         let mut backoff = BACKOFF_MIN;
         loop {
             let answer = self.attempt(&timed(), module).await?;
             if let Some(result) = self.result_of(answer) {
-                return result;
+                return result.map(Some);
             }
             // The cluster also refuses a command that names a module which is no longer active.
             let facts = describe(&timed()).await?;
@@ -107,7 +121,9 @@ impl KeyedCommand {
             if Instant::now() >= deadline {
                 return Err(CallError::NotApplied { reason: NotAppliedReason::Deadline });
             }
-            module = facts.module;
+            if facts.module != module {
+                return Ok(None);
+            }
         }
     }
 
@@ -229,6 +245,18 @@ pub fn outcome_unknown(key: &str, error: &CallError) -> CallError {
 fn frozen() -> CallError {
     let rejection = CallRejection::Application { code: FROZEN, payload: Vec::new() };
     CallError::Rejected { request_id: None, commit_index: None, rejection }
+}
+
+/// Returns the hash of the module that the leader has last named. Asks the leader if it has named none yet.
+///
+/// # Errors
+/// If the leader does not answer.
+pub async fn known_module(client: &Client) -> Result<[u8; 32], CallError> {
+    let known = *client.task.module.borrow();
+    match known {
+        Some(module) => Ok(module),
+        None => Ok(describe(client).await?.module),
+    }
 }
 
 /// Asks the leader, and remembers the module for later commands.

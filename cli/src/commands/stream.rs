@@ -81,7 +81,7 @@ async fn stream(
     if let Some(command) = command {
         let payload = command.into_payload(CallKind::Command, &discovery, deadline).await?;
         // The converter asks the module to turn JSON into the bytes of a payload, and back.
-        let converter = discovery.converter();
+        let converter = discovery.current_converter();
         command_bytes = Some(converter.to_bytes(PayloadKind::Command, payload, deadline).await?);
     }
     let session = discovery.session(credentials, deadline).await?;

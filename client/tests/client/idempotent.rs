@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_client::keyed::{KeyedCommand, known_module};
 use quorate_client::protocol::LogIndex;
 use quorate_client::protocol::v2::{ClientMessage, Outcome, ServerMessage, SessionCloseReason};
 use quorate_client::{CallError, CallRejection, Idempotent, NotAppliedReason, PartitionedClient};
@@ -99,6 +100,23 @@ async fn command_is_repeated_over_a_new_connection_and_for_a_new_module() {
         node
     });
     assert_eq!(result.unwrap().response, b"done");
+}
+
+#[tokio::test(start_paused = true)]
+async fn payload_for_one_module_is_not_sent_to_the_next() {
+    let (client, mut node, _nodes) = connected().await;
+    let command = KeyedCommand::new("a", b"5", vec![5], None).unwrap();
+    let refuse = async {
+        let outdated = node.keyed_command(2).await;
+        assert_eq!(outdated.module, [1; 32]);
+        node.answer(outdated.correlation, 0, Outcome::Overloaded { retry_after_ms: 0 }).await;
+        node.keyed_command(2).await
+    };
+    tokio::select! {
+        sent = command.send_to_module(&client, [1; 32]) => assert!(sent.unwrap().is_none()),
+        again = refuse => panic!("the payload was sent to the module {:?}", again.module),
+    }
+    assert_eq!(known_module(&client).await.unwrap(), [2; 32]);
 }
 
 #[tokio::test(start_paused = true)]

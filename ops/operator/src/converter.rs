@@ -13,6 +13,7 @@ use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorC
 use quorate_client::Topology;
 use quorate_core::json_spelling::check_unique_fields;
 use quorate_core::module::PayloadKind;
+use quorate_protocol::v2::Consistency;
 use quorate_schema::may_break_strict_times;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -21,6 +22,7 @@ use self::for_client::ClientConverter;
 use crate::any_node::{ADMIN_HINT, NodeError};
 use crate::compat::is_too_old;
 use crate::description::Described;
+use crate::leader::no_leader;
 use crate::retry::{Failed, repeat};
 use crate::waiting::Wait;
 use crate::{
@@ -40,22 +42,35 @@ pub struct PayloadConverter {
     endpoints: Vec<String>,
     /// True if a time passes although the module's strict times would refuse it.
     allows_1970: bool,
+    /// Says whether a node must catch up with a majority before it converts.
+    consistency: Consistency,
     /// Set only if the identity cannot use the admin API.
     for_client: Option<ClientConverter>,
 }
 
 impl Discovery {
+    /// Returns a converter that needs no leader. A node that lags may convert with an old module.
     pub fn converter(&self) -> PayloadConverter {
+        self.converter_with(Consistency::Stale)
+    }
+
+    /// Returns a converter for calls that go to the leader. It never uses a module that was replaced before this call.
+    pub fn current_converter(&self) -> PayloadConverter {
+        self.converter_with(Consistency::Linearizable)
+    }
+
+    fn converter_with(&self, consistency: Consistency) -> PayloadConverter {
         let for_client = if self.cluster.can_use_admin_api() {
             None
         } else {
-            Some(ClientConverter::new(self.cluster.clone(), self.session_endpoints()))
+            Some(ClientConverter::new(self.cluster.clone(), self.session_endpoints(), consistency))
         };
         PayloadConverter {
             cluster: self.cluster.clone(),
             topology: self.topology.clone(),
             endpoints: self.session_endpoints(),
             allows_1970: false,
+            consistency,
             for_client,
         }
     }
@@ -153,8 +168,8 @@ impl PayloadConverter {
         }
     }
 
-    /// Asks the nodes in turn. If all are unreachable or have no module yet, and at least one has no module yet, tries
-    /// again until `deadline`.
+    /// Asks the nodes in turn. If none converts, and at least one has no module yet or cannot catch up, tries again until
+    /// `deadline`.
     async fn convert(
         &self,
         request: &ConversionRequest,
@@ -165,18 +180,26 @@ impl PayloadConverter {
         let round = async |_| {
             // Atomic, because the closure that sets it must be `Fn`.
             let is_any_node_starting = AtomicBool::new(false);
-            let post = async |admin: AdminClient| match admin.convert(request).await {
+            let is_any_node_behind = AtomicBool::new(false);
+            let post = async |admin: AdminClient| match self.convert_at(&admin, request).await {
                 Err(error) if error.is_refused_with(ErrorCode::NoModule) => {
                     is_any_node_starting.store(true, Ordering::Relaxed);
+                    Err(NodeError::TryNext(error.to_string()))
+                }
+                Err(error) if is_behind(&error) => {
+                    is_any_node_behind.store(true, Ordering::Relaxed);
                     Err(NodeError::TryNext(error.to_string()))
                 }
                 answer => answer.map_err(conversion_error),
             };
             let answer = self.cluster.ask_in_turn(&self.topology, deadline, &hint, post).await;
             answer.map_err(|error| {
-                if error.slug() == Slug::Unreachable && is_any_node_starting.load(Ordering::Relaxed)
-                {
+                if error.slug() != Slug::Unreachable {
+                    Failed::ForGood(error)
+                } else if is_any_node_starting.load(Ordering::Relaxed) {
                     Failed::ForNow(CliError::refused(Slug::NoModule, "no module is active yet"))
+                } else if is_any_node_behind.load(Ordering::Relaxed) {
+                    Failed::ForNow(no_leader("no majority confirms which module is active"))
                 } else {
                     Failed::ForGood(error)
                 }
@@ -184,6 +207,21 @@ impl PayloadConverter {
         };
         repeat(wait, deadline - ROUND_TIME_MIN, round).await
     }
+
+    async fn convert_at(
+        &self,
+        admin: &AdminClient,
+        request: &ConversionRequest,
+    ) -> Result<ConversionResponse, RequestError> {
+        if self.consistency == Consistency::Linearizable {
+            admin.catch_up().await?;
+        }
+        admin.convert(request).await
+    }
+}
+
+fn is_behind(error: &RequestError) -> bool {
+    error.is_refused_with(ErrorCode::NoLeader) || error.is_refused_with(ErrorCode::NotLeader)
 }
 
 /// Decides whether another node is asked. Every node would refuse an invalid payload, or a module without JSON.
@@ -215,7 +253,7 @@ fn incomplete_response() -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::io::{BufRead, BufReader, Write as _};
     use std::net::TcpListener;
 
     use quorate_protocol::NodeId;
@@ -226,6 +264,8 @@ mod tests {
     const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
     const STOPPING: (u16, &str) = (503, r#"{"error":{"code":"not-running","message":"stops"}}"#);
     const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
+    const BEHIND: (u16, &str) = (503, r#"{"error":{"code":"no-leader","message":"may be old"}}"#);
+    const CAUGHT_UP: (u16, &str) = (200, r#"{"place":null,"stuck-pairs":[]}"#);
 
     /// Starts an admin API that sends these responses in turn, each a status and a body. Returns its address.
     fn start_node(responses: &'static [(u16, &'static str)]) -> String {
@@ -234,8 +274,7 @@ mod tests {
         std::thread::spawn(move || {
             for (status, body) in responses.iter().cycle() {
                 let (mut stream, _) = listener.accept().expect("a client connects");
-                // The body is a flat JSON object, so the first `}` is the end of the request.
-                BufReader::new(&stream).read_until(b'}', &mut Vec::new()).expect("it arrives");
+                read_request(BufReader::new(&stream));
                 let length = body.len();
                 let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}");
                 stream.write_all(text.as_bytes()).expect("the client waits");
@@ -244,7 +283,22 @@ mod tests {
         address
     }
 
+    fn read_request(mut request: impl BufRead) {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(request.read_line(&mut head).expect("the head arrives"), 0);
+        }
+        if head.starts_with("POST") {
+            // The body is a flat JSON object, so the first `}` is its end.
+            request.skip_until(b'}').expect("the body arrives");
+        }
+    }
+
     async fn convert_at(admins: Vec<String>) -> Result<String> {
+        convert_with(Consistency::Stale, admins).await
+    }
+
+    async fn convert_with(consistency: Consistency, admins: Vec<String>) -> Result<String> {
         let cluster = Cluster::new(Vec::new(), Duration::from_secs(8));
         let deadline = cluster.deadline();
         let member = |(admin, id)| Member { node: NodeId(id), client: String::new(), admin };
@@ -254,6 +308,7 @@ mod tests {
             topology: Topology { leader: None, members },
             endpoints: Vec::new(),
             allows_1970: false,
+            consistency,
             for_client: None,
         };
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
@@ -271,6 +326,12 @@ mod tests {
         // The first response causes a second round. No node is starting in that round, so the wait ends.
         let admins = vec![start_node(&[STARTING, STOPPING])];
         assert_eq!(convert_at(admins).await.map_err(|error| error.slug()), Err(Slug::Unreachable));
+    }
+
+    #[tokio::test]
+    async fn current_converter_waits_until_a_node_has_caught_up() {
+        let admins = vec![start_node(&[BEHIND, CAUGHT_UP, CONVERTED])];
+        assert_eq!(convert_with(Consistency::Linearizable, admins).await, Ok("7".to_owned()));
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ use crate::session::attempt_timeout;
 use crate::{CliError, Cluster, Discovery, Result, Slug};
 
 /// The answer to `quorate.describe`, and the last log entry that the node had applied.
+#[derive(Debug)]
 pub(crate) struct Described {
     pub(crate) description: Description,
     pub(crate) applied_index: u64,

@@ -65,8 +65,18 @@ impl IdempotencyKey {
 
     /// Returns the error of a command that `error` has left without a verdict.
     pub(crate) fn outcome_unknown(&self, error: &CallError) -> CliError {
-        let text = outcome_unknown(&self.text, error).to_string();
-        CliError::new(ErrorKind::Unknown, Slug::OutcomeUnknown, text).hint(self.repeat_hint())
+        self.unknown(&outcome_unknown(&self.text, error))
+    }
+
+    /// Returns the error of a command that may have run, and that `error` keeps from being sent again.
+    pub(crate) fn cannot_repeat(&self, error: &CliError) -> CliError {
+        let idempotency_key = self.text.clone();
+        self.unknown(&CallError::KeyedOutcomeUnknown { idempotency_key, reason: error.message() })
+    }
+
+    fn unknown(&self, error: &CallError) -> CliError {
+        CliError::new(ErrorKind::Unknown, Slug::OutcomeUnknown, error.to_string())
+            .hint(self.repeat_hint())
     }
 }
 

@@ -146,7 +146,7 @@ impl KeyedConnection {
             Ok(Ok(connection)) => Ok(Self {
                 connection,
                 // An import checks all times before it sends the first command.
-                converter: discovery.converter().allowing_1970(true),
+                converter: discovery.current_converter().allowing_1970(true),
                 module,
                 is_count_checked: false,
             }),
@@ -243,7 +243,7 @@ impl KeyedConnection {
             };
             let message = ClientMessage::Query {
                 correlation,
-                consistency: Consistency::Stale,
+                consistency: Consistency::Linearizable,
                 payload: query.encode(),
             };
             Some(Call { correlation, frame: message.encode().ok()? })

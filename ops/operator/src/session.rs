@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_client::keyed::{KeyedCommand, is_verdict};
+use quorate_client::keyed::{KeyedCommand, is_verdict, known_module};
 use quorate_client::{
     CallError, Client, ClientBuilder, ConnectError, NotAppliedReason, StaleQueryError,
 };
@@ -94,15 +94,25 @@ impl Discovery {
         options: &CallOptions,
         deadline: Instant,
     ) -> Result<Reply> {
-        let converter = self.converter().allowing_1970(options.allows_1970);
-        let bytes = converter.to_bytes(kind.payload_kind(), payload.clone(), deadline).await?;
         let session = self.session(options.session, deadline).await?;
         let result = match kind {
-            CallKind::Command => session.run_command(&payload, bytes, options, deadline).await,
-            CallKind::Query => session.run_query(&payload, bytes, deadline).await,
+            CallKind::Command => session.run_command(self, &payload, options, deadline).await,
+            CallKind::Query => session.run_query(self, &payload, options, deadline).await,
         };
         session.close().await;
         result
+    }
+
+    /// Encodes a call with the module that is active now.
+    async fn encode(
+        &self,
+        kind: CallKind,
+        written: &UserPayload,
+        options: &CallOptions,
+        deadline: Instant,
+    ) -> Result<Vec<u8>> {
+        let converter = self.current_converter().allowing_1970(options.allows_1970);
+        Box::pin(converter.to_bytes(kind.payload_kind(), written.clone(), deadline)).await
     }
 
     /// Sends a query to any node. This needs no session and no leader.
@@ -187,20 +197,40 @@ impl Discovery {
 }
 
 impl Session {
-    /// Runs the command that the user has `written`, and whose payload is `bytes`.
+    /// Runs the command that the user has `written`. Encodes it again if a deployment overtakes it.
     async fn run_command(
         &self,
+        discovery: &Discovery,
         written: &UserPayload,
-        bytes: Vec<u8>,
         options: &CallOptions,
         deadline: Instant,
     ) -> Result<Reply> {
         let key = &options.idempotency_key;
         let claim = options.session.map(SessionCredentials::claim);
-        let command = KeyedCommand::new(key.as_str(), written.as_bytes(), bytes, claim)
-            .map_err(unanswered_error)?;
         let wait = Wait::for_answer("the cluster to run the command");
-        let result = command.send(&self.client_until(deadline)).await;
+        let mut may_have_run = false;
+        let result = loop {
+            // Learn the module first. If a newer one encodes the command, the cluster then refuses it.
+            let module = match known_module(&self.client_until(deadline)).await {
+                Ok(module) => module,
+                Err(error) => break Err(error),
+            };
+            let encoded = discovery.encode(CallKind::Command, written, options, deadline).await;
+            let bytes = match encoded {
+                Ok(bytes) => bytes,
+                Err(error) if may_have_run => {
+                    return Err(key.cannot_repeat(&error));
+                }
+                Err(error) => return Err(error),
+            };
+            let command = KeyedCommand::new(key.as_str(), written.as_bytes(), bytes, claim)
+                .map_err(unanswered_error)?;
+            let sent = command.send_to_module(&self.client_until(deadline), module).await;
+            may_have_run |= command.may_have_run();
+            if let Some(result) = sent.transpose() {
+                break result;
+            }
+        };
         drop(wait);
         let error = match result {
             Ok(applied) => {
@@ -217,7 +247,7 @@ impl Session {
             CallError::NotApplied { reason: NotAppliedReason::Deadline }
                 | CallError::SessionEnded { .. }
         );
-        if !is_verdict(&error) && (command.may_have_run() || (key.is_given() && has_given_up)) {
+        if !is_verdict(&error) && (may_have_run || (key.is_given() && has_given_up)) {
             return Err(key.outcome_unknown(&error));
         }
         // The node's log names the command without a session.
@@ -226,10 +256,12 @@ impl Session {
 
     async fn run_query(
         &self,
+        discovery: &Discovery,
         written: &UserPayload,
-        bytes: Vec<u8>,
+        options: &CallOptions,
         deadline: Instant,
     ) -> Result<Reply> {
+        let bytes = discovery.encode(CallKind::Query, written, options, deadline).await?;
         let wait = Wait::for_answer("the cluster to run the query");
         let result = self.client_until(deadline).query_bytes(bytes).await;
         drop(wait);

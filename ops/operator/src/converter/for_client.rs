@@ -2,20 +2,21 @@
 //! admin API.
 //!
 //! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a special
-//! query that it does not pass to the module's queries. The node's [`Description`] names the codec.
+//! query that it does not pass to the module's queries. The node's description names the codec.
 
 use quorate_client::{CallError, StaleQueryError};
 use quorate_core::module::PayloadKind;
+use quorate_protocol::v2::Consistency;
 use quorate_schema::conversion_query::{
     ConversionAnswer, ConversionQuery, ConversionStatus, Direction,
 };
-use quorate_schema::description::Description;
 use serde_json::value::RawValue;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 
 use super::no_json;
 use crate::call_errors::unanswered_error;
+use crate::description::Described;
 use crate::retry::{Failed, repeat};
 use crate::session::attempt_timeout;
 use crate::waiting::Wait;
@@ -26,12 +27,13 @@ pub(super) struct ClientConverter {
     cluster: Cluster,
     /// The client endpoints, the leader's first.
     endpoints: Vec<String>,
-    description: OnceCell<Description>,
+    consistency: Consistency,
+    described: OnceCell<Described>,
 }
 
 impl ClientConverter {
-    pub(super) fn new(cluster: Cluster, endpoints: Vec<String>) -> Self {
-        Self { cluster, endpoints, description: OnceCell::new() }
+    pub(super) fn new(cluster: Cluster, endpoints: Vec<String>, consistency: Consistency) -> Self {
+        Self { cluster, endpoints, consistency, described: OnceCell::new() }
     }
 
     pub(super) async fn to_bytes(
@@ -41,10 +43,13 @@ impl ClientConverter {
         deadline: Instant,
     ) -> Result<Vec<u8>> {
         let input = json.get().as_bytes();
-        if self.description(deadline).await?.codec == "json" {
+        let described = self.described(deadline).await?;
+        if described.description.codec == "json" {
             return Ok(input.to_vec());
         }
-        let query = ConversionQuery { direction: Direction::ToPayload, kind, index: None, input };
+        // With the index, a node that lags does not convert with an older module.
+        let index = Some(described.applied_index);
+        let query = ConversionQuery { direction: Direction::ToPayload, kind, index, input };
         self.convert(query, deadline).await
     }
 
@@ -58,7 +63,7 @@ impl ClientConverter {
     ) -> Result<Box<RawValue>> {
         // The payload of an application error is text, even if the codec is JSON.
         if kind != PayloadKind::Error
-            && self.description(deadline).await?.codec == "json"
+            && self.described(deadline).await?.description.codec == "json"
             && let Ok(json) = serde_json::from_slice(payload)
         {
             return Ok(json);
@@ -71,12 +76,15 @@ impl ClientConverter {
     }
 
     /// Returns the node's description of the active module. Only the first successful call sends a request.
-    async fn description(&self, deadline: Instant) -> Result<&Description> {
+    async fn described(&self, deadline: Instant) -> Result<&Described> {
         let ask = || async {
-            let described = self.cluster.describe(self.endpoints.clone(), deadline).await;
-            described.map(|described| described.description)
+            if self.consistency == Consistency::Linearizable {
+                Box::pin(self.cluster.describe_current(deadline)).await
+            } else {
+                self.cluster.describe(self.endpoints.clone(), deadline).await
+            }
         };
-        self.description.get_or_try_init(ask).await
+        self.described.get_or_try_init(ask).await
     }
 
     /// Lets a node convert. Retries until `deadline` while the answer is `TryAgain`.
