@@ -12,7 +12,7 @@
 //!
 //! [`Bank`] has both clusters, and drives the split. [`Api`] calls the HTTP API of a follower.
 
-mod fixture;
+pub(crate) mod fixture;
 mod restored;
 
 use std::collections::BTreeMap;

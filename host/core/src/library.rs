@@ -1,6 +1,6 @@
 //! Reads the records of the module's library from the state, without the module. `quorate-layout` has their formats.
 
-use quorate_layout::place::{PLACE_KEY, Place};
+use quorate_layout::place::{PLACE_KEY, Place, UNUSED_KEY};
 
 use crate::keys;
 use crate::state::{Fault, Order, StateView, Visit};
@@ -8,6 +8,11 @@ use crate::state::{Fault, Order, StateView, Visit};
 /// Returns the key of the [`stored_place`] in the state.
 pub fn place_key() -> Vec<u8> {
     keys::module_entry(PLACE_KEY)
+}
+
+/// Returns the key of the library's marker for a cluster that may still take any place.
+pub fn unused_key() -> Vec<u8> {
+    keys::module_entry(UNUSED_KEY)
 }
 
 /// Returns the place that the library has stored.

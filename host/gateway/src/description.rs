@@ -1,11 +1,10 @@
 //! Answers the query for a [`Description`], without running the module.
 
-use quorate_core::library::stored_place;
+use quorate_core::library::{stored_place, unused_key};
 use quorate_core::records::ActivationKind;
 use quorate_core::split::library::has_waiting_messages;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_core::{keys, query, split, stored_modules};
-use quorate_layout::place::UNUSED_KEY;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
 use quorate_raft::machine::known_splits::KnownSplits;
@@ -41,7 +40,7 @@ pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome
 
 /// Returns true if the module has data, and not the marker of an unused cluster.
 fn is_used(state: &dyn StateView) -> Result<bool, Fault> {
-    if state.get(&keys::module_entry(UNUSED_KEY))?.is_some() {
+    if state.get(&unused_key())?.is_some() {
         return Ok(false);
     }
     let (start, end) = keys::module_data();

@@ -38,7 +38,7 @@ const STALE_QUERY_THREADS: usize = 8;
 /// The value of [`Api::answer_time`].
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time for [`Api::wait_until_up_to_date`].
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The reason for a refusal by a node that may be cut off from its cluster.
 pub(crate) const CUT_OFF: &str =
     "no leader confirms that this node has the newest data; use another node";

@@ -169,20 +169,20 @@ impl Cluster {
         &self,
         request: &RequestJson,
     ) -> Result<Encoded, RequestError> {
-        match self.encode(request).await {
+        let encoded = match self.encode(request).await {
             Err(RequestError::Refused(_)) => {
                 let has_caught_up = Box::pin(self.catch_up()).await;
-                if has_caught_up {
-                    return self.encode(request).await;
+                if !has_caught_up {
+                    let reason = "this node's module does not take the request, and no leader confirms that \
+                                  it is the newest";
+                    return Err(RequestError::NotNow(reason.to_owned()));
                 }
-                Err(RequestError::NotNow(
-                    "this node's module does not take the request, and no leader confirms that it is \
-                     the newest"
-                        .to_owned(),
-                ))
+                self.encode(request).await?
             }
-            encoded => encoded,
-        }
+            encoded => encoded?,
+        };
+        self.check_partition_key_for_leader(encoded.module, request).await?;
+        Ok(encoded)
     }
 
     /// Returns true if `module` was active at the entry `index`, which this node has applied.

@@ -15,10 +15,12 @@ use quorate_core::state::Fault;
 use quorate_gateway::place::{self, PlaceRefusal};
 use quorate_layout::calls::is_reserved;
 use quorate_layout::place::ExpectedPlace;
+use quorate_raft::machine::known_splits::KnownSplits;
 use quorate_schema::function_name;
 use quorate_storage::state::AppliedView;
+use tokio::time::timeout;
 
-use crate::api::Api;
+use crate::api::{Api, CATCH_UP_TIME_MAX, CUT_OFF};
 use crate::cluster::Cluster;
 use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{NewPartition, Problem};
@@ -98,6 +100,27 @@ impl NamedPlace {
 }
 
 impl Cluster {
+    /// Repeats [`Self::check_partition_key`] before a request goes to the leader. The leader may have stored a place that
+    /// this node has not applied, so the node first catches up if the cluster still awaits one.
+    pub(crate) async fn check_partition_key_for_leader(
+        &self,
+        module: ModuleHash,
+        request: &RequestJson,
+    ) -> Result<(), RequestError> {
+        let KnownSplits { awaits_place, is_one_of_several, .. } = *self.apply_status.splits();
+        if request.names_place || !(awaits_place || is_one_of_several) {
+            return Ok(());
+        }
+        if awaits_place {
+            if let Some(reason) = self.lost_majority() {
+                return Err(RequestError::NotNow(reason));
+            }
+            let catching_up = Box::pin(timeout(CATCH_UP_TIME_MAX, self.live_queries.catch_up()));
+            catching_up.await.map_err(|_| RequestError::NotNow(CUT_OFF.to_owned()))?;
+        }
+        self.check_partition_key(&self.state.view(), module, request).await
+    }
+
     /// Refuses a call that has neither a partition key nor a place, if this cluster is one of several partitions. Its
     /// sender might take a part of the data for all of it.
     pub(crate) async fn check_partition_key(
@@ -106,10 +129,14 @@ impl Cluster {
         module: ModuleHash,
         request: &RequestJson,
     ) -> Result<(), RequestError> {
-        if request.names_place
-            || !self.apply_status.is_one_of_several()
-            || is_reserved(request.json.as_bytes())
-        {
+        if request.names_place {
+            return Ok(());
+        }
+        // An activation may store the place, which `apply_status` shows a moment later than the data.
+        if let Ok(active) = self.converter.active_module(view) {
+            self.wait_until_applied(active.module.index).await;
+        }
+        if !self.apply_status.is_one_of_several() || is_reserved(request.json.as_bytes()) {
             return Ok(());
         }
         let schema = Box::pin(self.schema_of(view, module)).await?;

@@ -23,10 +23,12 @@ use super::{ANN, Api, follower};
 use crate::backups::call;
 use crate::memory::{Cluster, creation, limits, linearizable_query};
 use crate::modules::leader;
+use crate::splits::fixture::ToNodes;
 
 const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
-/// Returns a module that stores the payload of each command as its place, and answers everything with its version.
+/// Returns a module that stores the payload of each command as its place, and answers everything with its version. A
+/// payload of one byte becomes the marker of an unused cluster instead.
 ///
 /// The input of an export has a header of 62 bytes, whose byte 53 is 1 for a command. An export returns the address of
 /// its result in the upper 32 bits, and the length in the lower ones. So `(i64.const 2)` returns the two bytes at
@@ -38,11 +40,14 @@ fn module(version: u8) -> Vec<u8> {
         (memory (export "memory") 8 8)
         (data (i32.const 0) "\00{version}")
         (data (i32.const 16) "quorate.place\00")
+        (data (i32.const 32) "quorate.unused\00")
         (func (export "quorate_abi_v1"))
         (func (export "quorate_alloc") (param i32) (result i32) (i32.const 1024))
         (func (export "quorate_apply") (param $input i32) (param $length i32) (result i64)
           (if (i32.eq (i32.load8_u offset=53 (local.get $input)) (i32.const 1))
-            (then (call $put (i32.const 16) (i32.const 14)
+            (then (call $put
+              (select (i32.const 32) (i32.const 16) (i32.eq (local.get $length) (i32.const 63)))
+              (select (i32.const 15) (i32.const 14) (i32.eq (local.get $length) (i32.const 63)))
               (i32.add (local.get $input) (i32.const 62)) (i32.sub (local.get $length) (i32.const 62)))))
           (i64.const 2))
         (func (export "quorate_query") (param i32 i32) (result i64) (i64.const 2))
@@ -154,6 +159,28 @@ async fn node_that_lags_behind_the_place_does_not_call_it_wrong() {
     cluster.network.heal();
     cluster.wait_until_equal().await;
     assert_eq!(status().await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_lags_behind_the_place_forwards_no_call_without_a_partition_key() {
+    let cluster = start().await;
+    cluster.create_session().await;
+    call(&cluster, b"1").await;
+    cluster.wait_until_equal().await;
+    let node = cluster.follower(cluster.leader().await);
+    let host = &cluster.hosts[&node];
+    let (api, _stop) = host.http_api(Arc::new(ToNodes(cluster.network.clone())), |_| ());
+    let api = Api { api, ..Api::of(host) };
+    assert_eq!(api.open("/v1/query/a", "", "").await.status, 200);
+
+    // The node misses the place, but still reaches the leader's client port. A forwarded command would get 504.
+    cluster.network.isolate(node);
+    call(&cluster, PLACE).await;
+    assert_eq!(api.open("/v1/call/a", "", "").await.status, 503);
+
+    cluster.network.heal();
+    cluster.wait_until_equal().await;
+    assert_eq!(api.open("/v1/call/a", "", "").await.status, 412);
 }
 
 #[tokio::test(start_paused = true)]

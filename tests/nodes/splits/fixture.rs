@@ -171,7 +171,7 @@ pub(super) fn client_builder(cluster: &Cluster) -> ClientBuilder {
 }
 
 /// Connects to the client ports of a cluster in memory.
-struct ToNodes(Network);
+pub(crate) struct ToNodes(pub(crate) Network);
 
 impl Transport for ToNodes {
     fn connect(

@@ -5,7 +5,7 @@
 
 use quorate_core::apply::EntryResult;
 use quorate_core::keys;
-use quorate_core::library::{place_key, stored_place};
+use quorate_core::library::{place_key, stored_place, unused_key};
 use quorate_core::split::{self, PastSplit, Phase, Role};
 use quorate_core::state::{Fault, StateView};
 
@@ -18,6 +18,8 @@ pub struct KnownSplits {
     pub past: Vec<PastSplit>,
     /// True if the cluster is one of several partitions, whether by a split or from its beginning.
     pub is_one_of_several: bool,
+    /// True if the cluster has no place, and may become one of several partitions with any entry.
+    pub awaits_place: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +42,10 @@ impl KnownSplits {
             attempt: split.attempt,
             count: split.plan.count,
         });
-        let is_one_of_several = stored_place(state)?.is_some_and(|place| place.count > 1);
-        Ok(Self { running, past: split::past(state)?, is_one_of_several })
+        let place = stored_place(state)?;
+        let awaits_place = place.is_none() && state.get(&unused_key())?.is_some();
+        let is_one_of_several = place.is_some_and(|place| place.count > 1);
+        Ok(Self { running, past: split::past(state)?, is_one_of_several, awaits_place })
     }
 
     /// Returns true if an applied entry can have changed the summary.
@@ -49,6 +53,7 @@ impl KnownSplits {
         applied.writes.contains_key(keys::SPLIT)
             || applied.writes.contains_key(keys::PAST_SPLITS)
             || applied.writes.contains_key(place_key().as_slice())
+            || applied.writes.contains_key(unused_key().as_slice())
     }
 
     /// Returns how many partitions the service had at the log entry `index`, or `None` if no split had switched by
