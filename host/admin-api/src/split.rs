@@ -55,6 +55,9 @@ pub struct SplitInfo {
     pub sessions: u64,
     /// True if the module has sent messages that the relay has not carried yet.
     pub has_waiting_messages: bool,
+    /// The cluster's core level. A target must have at least the level of its source. Nodes of 0.2.0 leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
 }
 
 /// A running split. It lacks the *cursor*, the key at which the next step begins, because operators who may only view
@@ -176,6 +179,7 @@ impl From<&SplitStatus> for SplitInfo {
             changed_keys: status.changed_keys,
             sessions: status.sessions,
             has_waiting_messages: status.has_waiting_messages,
+            level: None,
         }
     }
 }

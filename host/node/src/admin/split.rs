@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use quorate_admin_api::{ErrorCode, PlanInfo, SplitInfo, SplitReply, SplitRequest, read_split_id};
 use quorate_core::entry::Operation;
+use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::split::{
     self, PARCEL_BYTES_MAX, SplitAction, SplitOperation, SplitPlan, SplitStatus,
@@ -35,8 +36,14 @@ pub(super) async fn show(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<SplitInfo> {
-    let status = admin.current_group(stale).await?.split_status().await?;
-    Ok(Json(SplitInfo::from(&status)))
+    Ok(Json(split_info(admin.current_group(stale).await?).await?))
+}
+
+async fn split_info(group: &RaftGroup) -> Result<SplitInfo, HttpError> {
+    let status = group.split_status().await?;
+    // Levels only rise, so no parcel of this status comes from a higher one.
+    let level = query::levels(&*group.state().view())?.core;
+    Ok(SplitInfo { level: Some(level), ..SplitInfo::from(&status) })
 }
 
 /// Fails if this cluster could not begin the split. Changes nothing.
@@ -100,7 +107,7 @@ pub(super) async fn take_parcel(
 async fn propose(admin: &AdminState, operation: SplitOperation) -> Reply<SplitReply> {
     let group = admin.group()?;
     let applied = group.propose_split(operation).await?;
-    let status = SplitInfo::from(&group.split_status().await?);
+    let status = split_info(group).await?;
     Ok(Json(SplitReply { applied, status }))
 }
 

@@ -33,6 +33,9 @@ pub(super) async fn problems(
     let is_secure = clusters.first().cluster.identity().is_some();
     let (sources, spares) = clusters.participants.split_at_mut(doubling.count);
     problems.extend(url_problems(order, sources, spares));
+    for (spare, source) in spares.iter().zip(sources.iter().cycle()) {
+        problems.extend(spare.level_problem(source));
+    }
     let source_checks =
         sources.iter_mut().zip(&plans).map(|(source, plan)| source_problems(source, plan));
     for found in join_all(source_checks).await {

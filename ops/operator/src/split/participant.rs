@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use quorate_admin_api::{ErrorCode, SplitInfo, SplitReply, SplitRequest};
+use quorate_core::levels;
 use quorate_core::split::{
     Role, Split, SplitAction, SplitId, SplitOperation, SplitPlan, SplitStatus,
 };
 
-use super::SplitCluster;
+use super::{SplitCluster, unfinished};
 use crate::leader::LeaderClient;
 use crate::place::wrong_place;
 use crate::{AdminClient, CliError, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};
@@ -29,6 +30,8 @@ pub(super) struct Participant {
     pub(super) number: u32,
     /// Empty until the first answer.
     pub(super) status: SplitStatus,
+    /// The core level in the last answer.
+    level: u32,
     /// The reason why the last request has given no status.
     pub(super) failure: Option<CliError>,
     leader: LeaderClient,
@@ -52,6 +55,7 @@ impl Participant {
             service: place.service.clone(),
             number: place.partition,
             status: SplitStatus::default(),
+            level: levels::COMMON,
             failure: None,
             leader: listed.cluster.leader(listed.cluster.deadline()),
         }
@@ -86,6 +90,17 @@ impl Participant {
             Some(error) => Err(error.clone()),
             None => Ok(()),
         }
+    }
+
+    /// Returns a sentence if this cluster may misread the records of `source`, such as those of idempotency keys.
+    pub(super) fn level_problem(&self, source: &Self) -> Option<String> {
+        if self.level >= source.level {
+            return None;
+        }
+        Some(format!(
+            "partition {} has a lower feature level than partition {}; upgrade all its nodes first",
+            self.number, source.number
+        ))
     }
 
     /// Puts the number of the partition in front of an error.
@@ -144,6 +159,10 @@ impl Participant {
         source: &mut Self,
         id: SplitId,
     ) -> Result<Effect> {
+        // The source may have completed an upgrade since the split began.
+        if let Some(problem) = self.level_problem(source) {
+            return Err(unfinished(problem));
+        }
         let get = async |node: AdminClient| match node.split_parcel().await {
             Err(error) if error.is_refused_with(ErrorCode::NotFound) => Ok(None),
             answer => answer.map(Some),
@@ -173,6 +192,9 @@ impl Participant {
 
     /// Stores the status from an answer. An error is stored in `failure`, and also returned.
     fn record_status(&mut self, answer: Result<SplitInfo>) -> Result<()> {
+        if let Ok(info) = &answer {
+            self.level = info.level.unwrap_or(levels::COMMON);
+        }
         match answer.and_then(|info| self.checked_status(&info)) {
             Ok(status) => {
                 self.status = status;
@@ -202,5 +224,32 @@ impl Participant {
             }
         }
         Ok(status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_layout::place::Place;
+
+    use super::*;
+
+    fn participant(partition: u32, level: Option<u32>) -> Participant {
+        let place = Place { service: "bank".to_owned(), partition, count: 2 };
+        let cluster = Cluster::new(Vec::new(), Duration::from_secs(1)).with_place(place);
+        let mut participant = Participant::new(&SplitCluster { cluster, http: Vec::new() });
+        participant.record_status(Ok(SplitInfo { level, ..SplitInfo::default() })).unwrap();
+        participant
+    }
+
+    #[tokio::test]
+    async fn target_of_a_lower_level_gets_no_parcel() {
+        let mut source = participant(1, Some(levels::COMMON + 1));
+        for level in [None, Some(levels::COMMON)] {
+            let mut target = participant(2, level);
+            let error = target.take_parcel_of(&mut source, [1; 16]).await.err().unwrap();
+            assert_eq!(error.slug(), Slug::SplitUnfinished);
+            assert!(error.message().contains("upgrade all its nodes"), "{}", error.message());
+            assert_eq!(source.level_problem(&target), None);
+        }
     }
 }
