@@ -295,6 +295,11 @@ async fn dry_run_fails_like_a_deployment() {
     let (cluster, _client) = start(&["a"], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
 
+    let active = Tally::new(1, 1).wasm();
+    let again =
+        manager.dry_run(active, Mode::Reinstall, Vec::new(), CHECK_TIME, Default::default());
+    assert_eq!(again.await.unwrap_err().code(), "module-not-empty");
+
     // A module with a different name is refused, unless it may delete the data.
     let other = Tally { name: "other", ..Tally::new(9, 1) };
     let error = manager

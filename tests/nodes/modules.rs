@@ -220,6 +220,16 @@ async fn other_module_needs_an_empty_store_or_deletes_the_data() {
     let reinstall = ActivationRequest { mode: Mode::Reinstall, ..request(hash(&next)) };
     manager.activate(&reinstall).await.unwrap();
     assert_eq!(counter.count("a").await, success(5, 1));
+
+    // Only a repeat, which expects the replaced module, may name the active one. It deletes nothing.
+    for expected in [None, Some(hash(&next))] {
+        let again = ActivationRequest { expected, ..reinstall.clone() };
+        assert_eq!(manager.check(&again).await.unwrap_err(), Error::ReinstallOfActive);
+        assert_eq!(manager.activate(&again).await.unwrap_err(), Error::ReinstallOfActive);
+    }
+    let repeat = ActivationRequest { expected: Some(hash(&other(4, "other"))), ..reinstall };
+    manager.check_and_activate(&repeat).await.unwrap();
+    assert_eq!(counter.count("a").await, success(5, 2));
     cluster.wait_until_equal().await;
 }
 

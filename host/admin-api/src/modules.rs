@@ -16,7 +16,8 @@
 //!
 //! `expected` is the hash of the module to replace. With it, you can repeat the request after any error: it fails with
 //! `module-superseded` if a different module is active. If the nodes have not compiled the module within `wait-ms`, the
-//! error is `module-not-ready`.
+//! error is `module-not-ready`. A reinstall of the active module fails with `module-not-empty`, unless `expected` shows
+//! that it repeats the reinstall which has activated that module.
 //!
 //! An activation first checks the module. It is refused unless `accept` names each [`Objection`] of the verdict. The
 //! field `objections` of the error lists the others. `module-data-unreadable` cannot be accepted. If the module has

@@ -9,7 +9,9 @@ use std::time::Duration;
 use quorate_admin_api::{ActivationOutcome, Mode};
 use quorate_core::entry::{DataPolicy, Operation};
 use quorate_core::module::{Manifest, ModuleHash};
-use quorate_core::records::{ActiveModule, Migration, MigrationDirection, NotActivated};
+use quorate_core::records::{
+    ActivationKind, ActiveModule, Migration, MigrationDirection, NotActivated,
+};
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::state::StateView;
 use quorate_core::{query, stored_modules};
@@ -45,6 +47,29 @@ pub struct ActivationRequest {
 }
 
 impl ActivationRequest {
+    /// Refuses a reinstall of the active module, which would keep the data. A repeat passes, so that it learns of its
+    /// success: it still expects the module that its first attempt has replaced.
+    pub(crate) fn check_reinstall(&self, state: &dyn StateView) -> Result<(), Error> {
+        if self.mode != Mode::Reinstall
+            || query::active_module(state)?.is_none_or(|active| active.hash != self.hash)
+        {
+            return Ok(());
+        }
+        let is_repeat = stored_modules::activations(state)?.last().is_some_and(|(_, last)| {
+            last.kind == ActivationKind::Reinstall
+                && self.expected.is_some()
+                && last.replaced == self.expected
+        });
+        if !is_repeat {
+            return Err(Error::ReinstallOfActive);
+        }
+        // Activating the active module would abort the migration.
+        if query::migration(state)?.is_some_and(|running| running.next.hash != self.hash) {
+            return Err(Error::Migrating);
+        }
+        Ok(())
+    }
+
     /// Refuses a request for the target of a running migration, if that migration does not do what is requested: it
     /// keeps the data, and it has its argument already. A request without an argument only waits for it.
     pub(crate) fn check_may_join(&self, state: &dyn StateView) -> Result<(), Error> {
@@ -134,6 +159,7 @@ impl ModuleManager {
         let active = query::active_module(&*view)?;
         let migration = query::migration(&*view)?;
         request.check_may_join(&*view)?;
+        request.check_reinstall(&*view)?;
         drop(view);
 
         if let (Some(active), Some(migration)) = (&active, migration) {
@@ -168,6 +194,10 @@ impl ModuleManager {
         // can abort it.
         drop(activation_guard);
         let activated = self.activation_result(request.hash, hook_name, proposed).await?;
+        if activated.outcome == ActivationOutcome::AlreadyActive {
+            // Another request has activated the module, and may have kept the data.
+            request.check_reinstall(&*self.deps.state.view())?;
+        }
         Ok(ActivatedModule { warnings, ..activated })
     }
 

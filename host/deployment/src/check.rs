@@ -184,6 +184,7 @@ impl ModuleManager {
         let migration = query::migration(&*view)?;
         let active = query::active_module(&*view)?;
         request.check_may_join(&*view)?;
+        request.check_reinstall(&*view)?;
         drop(view);
 
         let Some(active) = active.filter(|active| active.hash != hash) else { return Ok(None) };

@@ -76,6 +76,8 @@ impl ModuleManager {
         if active_hash != Some(hash) {
             method = self.activation_method(mode, active.as_ref(), &manifest)?;
             transition = transition_of(method, active.as_ref(), &manifest);
+        } else if mode == Mode::Reinstall {
+            return Err(Error::ReinstallOfActive);
         }
         let mut report =
             self.initial_report(hash, &code, &manifest, active.as_ref(), transition)?;

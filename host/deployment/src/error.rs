@@ -41,6 +41,8 @@ pub enum Error {
     /// An installation requires an empty store.
     #[error("the active module {active} has data, so no other module can be installed")]
     NotEmpty { active: String },
+    #[error("this module is already active, so it cannot be reinstalled; no data was deleted")]
+    ReinstallOfActive,
     #[error(
         "{name} {version} needs state version {to}, the data has version {from}, and neither module \
          can migrate it"
@@ -190,7 +192,7 @@ impl Error {
             Self::Incomplete(_) => "module-incomplete",
             Self::Superseded { .. } => "module-superseded",
             Self::OtherName { .. } => "module-name",
-            Self::NotEmpty { .. } => "module-not-empty",
+            Self::NotEmpty { .. } | Self::ReinstallOfActive => "module-not-empty",
             Self::NoMigration { .. } => "module-state-version",
             Self::DataUnreadable(_) => "module-data-unreadable",
             Self::Objections(refusal) => &refusal.code,
@@ -223,6 +225,10 @@ impl Error {
             }
             Self::NotEmpty { .. } => {
                 "`--mode upgrade` keeps the data, `--mode reinstall` deletes it"
+            }
+            Self::ReinstallOfActive => {
+                "to delete the data, reinstall a build with another version. After an interruption, \
+                 `quorate module list` shows whether the first attempt succeeded"
             }
             Self::NoMigration { .. } => {
                 "add a migration from the data's state version to the new module, or for a rollback one \

@@ -202,6 +202,7 @@ impl From<Error> for HttpError {
             | Error::Superseded { .. }
             | Error::OtherName { .. }
             | Error::NotEmpty { .. }
+            | Error::ReinstallOfActive
             | Error::NoMigration { .. }
             | Error::DataUnreadable(_)
             | Error::Objections(_)

@@ -47,7 +47,7 @@ impl StoredModule {
     }
 }
 
-/// Deploying the active module changes nothing, so that a request can be repeated. A reinstall would keep the data.
+/// The leader refuses this too. The CLI does so before it asks for consent, and before it changes any partition.
 pub(super) fn reinstall_of_active_module() -> CliError {
     let text = "this module is already active, so it cannot be reinstalled; no data was deleted";
     CliError::refused(Slug::ModuleNotEmpty, text).hint(
@@ -130,15 +130,7 @@ impl<'a> Deployer<'a> {
         options: ActivationOptions,
     ) -> Result<DeployedModule> {
         let module = self.upload(deployment.code).await?;
-        // During the last steps of its migration, an active module still has the outcome `Activated`.
-        let was_active_at_start = deployment.has_hash(options.expected.as_deref());
-        let deployed = self.activate(module, options).await?;
-        let was_active =
-            was_active_at_start || deployed.outcome == ActivationOutcome::AlreadyActive;
-        if deployment.mode == Mode::Reinstall && was_active {
-            self.dialog.warn("no data was deleted, because only a different module is reinstalled");
-        }
-        Ok(deployed)
+        self.activate(module, options).await
     }
 
     /// Runs the steps before the activation, and fails if the leader would refuse it.

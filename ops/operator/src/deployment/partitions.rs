@@ -42,6 +42,7 @@ struct CheckedPartition<'a> {
     options: ActivationOptions,
     /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
     is_untouched: bool,
+    is_active: bool,
     /// True if the partition already runs the module, and has kept its earlier data for it.
     has_kept_data: bool,
 }
@@ -133,7 +134,12 @@ impl Deployment<'_> {
         if self.undoes_last_deployment(&before) {
             self.dialog.inform("this is the previous module, so its deployment is a rollback");
         }
-        let options = self.options_for_partition(&before);
+        let mut options = self.options_for_partition(&before);
+        let last = before.history.last();
+        if is_active && self.mode == Mode::Reinstall {
+            // The leader takes this for a repeat of the interrupted run's request.
+            options.expected = last.and_then(|activation| activation.replaced.clone());
+        }
         if !is_active {
             let checked = deployer.upload_and_check(self, options.clone()).await;
             // A failed migration has the same exit code here as in `try_migration`.
@@ -142,9 +148,9 @@ impl Deployment<'_> {
                 _ => error,
             })?;
         }
-        let last_kind = before.history.last().map(|activation| &activation.activation_kind);
+        let last_kind = last.map(|activation| &activation.activation_kind);
         let has_kept_data = is_active && last_kind != Some(&ActivationKindInfo::Reinstall);
-        Ok(CheckedPartition { cluster, options, is_untouched, has_kept_data })
+        Ok(CheckedPartition { cluster, options, is_untouched, is_active, has_kept_data })
     }
 
     fn undoes_last_deployment(&self, before: &ModuleOverview) -> bool {
@@ -169,10 +175,7 @@ impl Deployment<'_> {
         let trials =
             untouched.iter().map(|&cluster| cluster.naming_errors(self.try_migration(cluster)));
         try_join_all(trials).await?;
-        let count = checked
-            .iter()
-            .filter(|partition| !self.has_hash(partition.options.expected.as_deref()))
-            .count();
+        let count = checked.iter().filter(|partition| !partition.is_active).count();
         if self.mode == Mode::Reinstall {
             // A partition may already run the module only if this continues an interrupted reinstall.
             if count == 0 || checked.iter().any(|partition| partition.has_kept_data) {
