@@ -4,6 +4,7 @@
 //! quorum` has turned into a cluster of its own. The tests do this through [`Survivor`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_node::repair::new_cluster::{Survivor, restore};
 use quorate_node::{Exclusion, StartError};
@@ -11,6 +12,7 @@ use quorate_raft::network::other_cluster::Sighting;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
+use tokio::time::timeout;
 
 use crate::forks::save_snapshot;
 use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
@@ -46,6 +48,35 @@ async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
     cluster.network.isolate(1);
     cluster.try_start_node(1, disk.copy(), alone).await.unwrap();
     assert_eq!(cluster.fail_node(1).await.0.message, fault.message);
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_founders_form_no_cluster_if_one_of_them_was_ever_called() {
+    // Node 1 would form the cluster, and node 2 would only agree to it.
+    for called in [1, 2] {
+        let mut cluster = Cluster::start().await;
+        cluster.wait_until_equal().await;
+        cluster.kill_node(called).await;
+        let disk = MemoryDisk::new();
+        cluster.start_node(called, disk.clone()).await;
+        wait_until("the node remembers a call", || disk.exists("data-missing").unwrap()).await;
+
+        let disk = cluster.stop_node(called).await;
+        let others = [3 - called, 3];
+        for node in others {
+            cluster.kill_node(node).await;
+        }
+        cluster.start_node(called, disk).await;
+        for node in others {
+            cluster.start_node(node, MemoryDisk::new()).await;
+        }
+        // Only the operator can say that the old cluster is gone.
+        let has_cluster = || cluster.hosts[&1].has_cluster();
+        let formed = timeout(Duration::from_secs(10), wait_until("a cluster", has_cluster));
+        assert!(formed.await.is_err(), "node {called} has forgotten the call");
+        assert!(cluster.hosts[&1].group.formation().command().await.unwrap());
+        cluster.leader().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,7 +140,7 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
 async fn old_nodes_do_not_return_beside_a_repaired_one() {
     let mut cluster = Cluster::start().await;
     // Give node 1 time to call the other members. Then stop them, and repair node 3.
-    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
     let survivor = cluster.stop_node(3).await;
     let lost = cluster.stop_node(2).await;
     let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));

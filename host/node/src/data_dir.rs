@@ -36,7 +36,8 @@ pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 
 /// Has the [`Exclusion`](crate::Exclusion) that keeps this node out of its cluster.
 pub(crate) const EXCLUDED_FILE: &str = "excluded";
-/// Marks an empty directory whose node a running cluster has called as a member. The node forms no cluster of its own.
+/// Marks an empty directory whose node a running cluster has called as a member, and has the id of the caller. The node
+/// then takes part in no new cluster by itself.
 pub(crate) const DATA_MISSING_FILE: &str = "data-missing";
 /// Has the range of keys in which this node's data has differed from another's, while no majority could decide.
 pub(crate) const DISPUTED_FILE: &str = "state.disputed";

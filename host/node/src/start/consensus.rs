@@ -13,7 +13,7 @@ use quorate_engine::THREAD_STACK_BYTES;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::Applier;
-use quorate_raft::network::other_cluster::OtherCluster;
+use quorate_raft::network::other_cluster::{OtherCluster, Sighting};
 use quorate_raft::rpc::NodeName;
 use quorate_raft::start::{self, StartedRaft};
 use quorate_storage::log::{ExpectedIdentity, LogStore};
@@ -24,7 +24,7 @@ use super::error::StartError;
 use super::log_replay::replay;
 use super::{exclusion, seat, stale_data_check};
 use crate::context::{NO_CLUSTER, NodeContext};
-use crate::data_dir;
+use crate::data_dir::{self, DATA_MISSING_FILE, findings};
 use crate::settings::{Environment, Settings};
 use crate::tasks::consistency_checker;
 
@@ -139,6 +139,9 @@ pub(crate) async fn start_consensus(
         exclusion.remember(driver, disk, &log).await;
     }
     checked?;
+    let caller = findings::load(&**disk, &log, DATA_MISSING_FILE)?;
+    let other_cluster = OtherCluster::new(settings.seat.is_some())
+        .remembering(caller.map(|node| Sighting::CalledWithoutData { node }));
     let failure = Arc::new(NodeFailure::default());
     let options = start::Options {
         cluster_name: &settings.cluster_name,
@@ -155,7 +158,6 @@ pub(crate) async fn start_consensus(
         Arc::clone(&failure),
     );
     let raft = started.await.map_err(StartError::Consensus)?;
-    let other_cluster = OtherCluster::new(settings.seat.is_some());
     let node = NodeContext {
         settings: Arc::new(settings),
         driver: driver.clone(),

@@ -9,6 +9,7 @@
 //! - A node can be configured with a *seat*: a position in the cluster that stays the same if the node loses its data.
 //!   Such a node first looks for an existing cluster, and asks it for a new id in that seat (`formation/seat.rs`).
 //! - With `cluster.form = false`, a node forms a cluster only when an operator runs `quorate cluster form`.
+//! - So does a node that a cluster has ever called as its member. It remembers the call in its data directory.
 //! - A node that is alone in its configuration has nobody to ask, although its cluster may have grown. So it first
 //!   listens for calls from such a cluster. If one arrives, even after it has formed its own, the node stops.
 
@@ -23,6 +24,7 @@ use quorate_core::state::Fault;
 use quorate_gateway::genesis::Genesis;
 use quorate_raft::membership::MembershipError;
 use quorate_raft::network::PeerError;
+use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_client::{ask_to_form, introduce, introduce_to_form};
 use quorate_raft::rpc::Introduction;
 use quorate_raft::types::{Member, NodeId};
@@ -148,19 +150,13 @@ impl Formation {
 
     /// Forms a cluster of one node, and stops the node if another cluster turns out to have a member at its address.
     async fn form_alone(&self) {
-        let NodeContext { settings, driver, disk, log, other_cluster, failure, .. } = &self.node;
-        match findings::load::<()>(&**disk, log, DATA_MISSING_FILE) {
-            Ok(None) => {}
-            Ok(Some(())) => return failure.set(Fault::for_operator(SECOND_CLUSTER)),
-            Err(error) => return failure.set(Fault::new(error.to_string())),
-        }
+        let NodeContext { settings, driver, other_cluster, .. } = &self.node;
         if !settings.may_form {
             self.show_obstacle(Some(self.reason_to_await_command()));
         }
         // The loop goes on after the cluster is formed, because the other cluster may call late. It ends once other
         // nodes have joined, which shows that the operator wants this cluster.
         while self.node.consensus.members().len() <= 1 {
-            // `ever` returns the last contact with another cluster since this node started.
             if other_cluster.ever().is_some() {
                 return self.stop_for_other_cluster().await;
             }
@@ -184,16 +180,28 @@ impl Formation {
                 tracing::error!(%error, "cannot mark the data directory");
             }
         } else {
-            let NodeContext { driver, disk, log, .. } = &self.node;
-            findings::save(driver, disk, log, DATA_MISSING_FILE, ()).await;
+            self.remember_call().await;
         }
         self.node.failure.set(Fault::for_operator(SECOND_CLUSTER));
+    }
+
+    /// Marks the data directory if a cluster has called this node as a member. Returns false if none has.
+    async fn remember_call(&self) -> bool {
+        let NodeContext { driver, disk, log, other_cluster, .. } = &self.node;
+        let Some(Sighting::CalledWithoutData { node }) = other_cluster.ever() else { return false };
+        findings::save(driver, disk, log, DATA_MISSING_FILE, node).await;
+        true
     }
 
     /// Returns when this node belongs to a cluster, or has got a new id for its seat.
     async fn form(&self) {
         let mut obstacle_log = ObstacleLog::default();
+        // With `cluster.form = false`, the node waits for an operator in any case.
+        let mut needs_marker = self.node.settings.may_form;
         while !self.is_formed().await {
+            if needs_marker && self.remember_call().await {
+                needs_marker = false;
+            }
             match self.plan_round().await {
                 Round::Admitted => {
                     // This wakes `admitted`. The node then restarts under its new id, so nothing is left to do here.

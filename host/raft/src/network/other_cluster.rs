@@ -18,6 +18,8 @@ const RECENT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone)]
 pub struct OtherCluster {
     last: Arc<Mutex<Option<(Sighting, Instant)>>>,
+    /// A contact from before this node started.
+    remembered: Option<Sighting>,
     /// This node has a [seat](crate::seat), and so replaces a member whose data is lost.
     has_seat: bool,
 }
@@ -41,7 +43,13 @@ pub enum Sighting {
 
 impl OtherCluster {
     pub fn new(has_seat: bool) -> Self {
-        Self { last: Arc::default(), has_seat }
+        Self { last: Arc::default(), remembered: None, has_seat }
+    }
+
+    /// Adds a contact from before this node started. It never counts as recent.
+    #[must_use]
+    pub fn remembering(self, remembered: Option<Sighting>) -> Self {
+        Self { remembered, ..self }
     }
 
     /// Returns false if a sighting is normal. A node that has lost its data returns to its seat under a new id, and
@@ -65,9 +73,9 @@ impl OtherCluster {
         (now.saturating_duration_since(at) <= RECENT).then_some(sighting)
     }
 
-    /// Returns the last contact since this node started.
+    /// Returns the last contact, however old it is.
     pub fn ever(&self) -> Option<Sighting> {
-        self.last().clone().map(|(sighting, _)| sighting)
+        self.last().clone().map(|(sighting, _)| sighting).or_else(|| self.remembered.clone())
     }
 
     fn last(&self) -> MutexGuard<'_, Option<(Sighting, Instant)>> {

@@ -322,8 +322,14 @@ impl PeerService {
         // refuses `Introduce` if neither side has a cluster. It still answers `IntroduceToForm`, which the operator's
         // command sends.
         let is_forming = cluster == NO_CLUSTER && envelope.cluster == NO_CLUSTER;
-        if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
-            return Err(refused("this node waits for `quorate cluster form`"));
+        if is_forming && envelope.kind == Kind::Introduce {
+            if !self.deps.may_form {
+                return Err(refused("this node waits for `quorate cluster form`"));
+            }
+            // The caller may not have heard from the cluster that has called this node.
+            if let Some(sighting) = self.deps.other_cluster.ever() {
+                return Err(refused(sighting));
+            }
         }
         let introduction = Introduction {
             cluster,
