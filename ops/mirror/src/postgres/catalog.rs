@@ -7,6 +7,9 @@
 //! | 3 | the same, but a main column may have a different type than its field, and no column is a second one |
 //!
 //! A mirror that knows only format 1 can still use the table, and its rows get that number.
+//!
+//! In any format, `numbers` has the `attnum` of each column, which tells it from a user's later column of the same name.
+//! Older mirrors ignore it, and write NULL.
 
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Row;
@@ -18,6 +21,8 @@ use crate::{Error, Result};
 
 pub(super) const TABLES: &str = "_quorate_tables";
 const FORMAT: i32 = 3;
+/// The condition for a row of `pg_attribute` that has a listed name, but is not the mirror's column.
+const IS_REPLACED: &str = "(attnum <> (numbers ->> attname::text)::smallint) IS TRUE";
 
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
@@ -87,13 +92,18 @@ impl Catalog {
         // `IF NOT EXISTS` would wait for each running dump, even if the columns exist. A table without the column
         // `relation` belongs to a user.
         let select = "
-            SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND attname IN ('relation', 'format')
+            SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND attname::text IN ('relation', $2)
             HAVING array_agg(attname::text) = '{relation}'";
-        if !connection.query(select, &[(&table, Type::TEXT)]).await?.is_empty() {
-            let add = "ADD format integer NOT NULL DEFAULT 1, ADD layout jsonb";
-            connection.run(&format!("ALTER TABLE {table} {add}")).await?;
+        for (column, add) in [
+            ("format", "ADD format integer NOT NULL DEFAULT 1, ADD layout jsonb"),
+            ("numbers", "ADD numbers jsonb, ADD numbered_in oid"),
+        ] {
+            let parameters: [Parameter<'_>; 2] = [(&table, Type::TEXT), (&column, Type::TEXT)];
+            if !connection.query(select, &parameters).await?.is_empty() {
+                connection.run(&format!("ALTER TABLE {table} {add}")).await?;
+            }
         }
-        Ok(())
+        number_columns(connection, schema).await
     }
 
     /// Returns the listed tables and columns that still exist, with the types that they really have.
@@ -103,7 +113,7 @@ impl Catalog {
                SELECT format_type(atttypid, atttypmod)
                FROM unnest(columns) WITH ORDINALITY AS listed_column (column_name, position)
                LEFT JOIN pg_attribute ON attname = column_name AND attrelid = relation
-                 AND attrelid = to_regclass(format('%I.%I', $1, name))
+                 AND attrelid = to_regclass(format('%I.%I', $1, name)) AND NOT {IS_REPLACED}
                ORDER BY position) AS types
              FROM ONLY {} ORDER BY name",
             path(schema, TABLES)
@@ -126,10 +136,11 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Fails if a listed name no longer leads to the table that the mirror has created. It may be a user's by now.
+    /// Fails if a listed name no longer leads to the table or column that the mirror has created. It may be a user's by now.
     pub(super) async fn check_names(connection: &Connection, schema: &str) -> Result<()> {
         let select = format!(
-            "SELECT name FROM ONLY {} WHERE relation IS DISTINCT FROM to_regclass(format('%I.%I', $1, name))",
+            "SELECT name FROM ONLY {} WHERE relation IS DISTINCT FROM to_regclass(format('%I.%I', $1, name))
+               OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND {IS_REPLACED})",
             path(schema, TABLES)
         );
         let Some(row) = connection.query(&select, &[(&schema, Type::TEXT)]).await?.pop() else {
@@ -137,7 +148,9 @@ impl Catalog {
         };
         connection.run("ROLLBACK").await?;
         let name: &str = row.try_get(0)?;
-        Err(Error::database(format!("somebody has dropped or renamed the table {name:?}")))
+        Err(Error::database(format!(
+            "somebody has dropped or renamed the table {name:?}, or replaced one of its columns"
+        )))
     }
 
     pub(super) async fn store(&self, connection: &Connection, schema: &str) -> Result<()> {
@@ -155,8 +168,21 @@ impl Catalog {
             ];
             connection.execute(&insert, &parameters).await?;
         }
-        Ok(())
+        number_columns(connection, schema).await
     }
+}
+
+/// Fills `numbers` where it is missing, or comes from a dump. A restored table has a new OID, and lower numbers if it
+/// had dropped columns. A replacement always has a higher number, so it stays foreign.
+async fn number_columns(connection: &Connection, schema: &str) -> Result<()> {
+    let update = format!(
+        "UPDATE ONLY {} SET numbered_in = relation, numbers = (
+           SELECT jsonb_object_agg(listed, coalesce(least(attnum, (numbers ->> listed)::smallint), 0))
+           FROM unnest(columns) AS listed LEFT JOIN pg_attribute ON attrelid = relation AND attname = listed)
+         WHERE numbered_in IS DISTINCT FROM relation",
+        path(schema, TABLES)
+    );
+    connection.run(&update).await
 }
 
 fn listed_table(row: &Row) -> Result<OwnTable> {

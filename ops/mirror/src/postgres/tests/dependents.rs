@@ -156,3 +156,42 @@ async fn table_or_column_of_a_user_is_not_taken_for_its_name() {
     assert!(error.contains("already exists"), "{error}");
     assert_eq!(analyst.sql("select n from cards").await, "7");
 }
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn column_that_replaces_one_of_the_mirror_is_neither_overwritten_nor_dropped() {
+    let server = Server::start().await;
+    let analyst = Analyst::of(&server).await;
+    let mut writer = Writer::opened(&server).await;
+    let cards = cards(&["n"], "i32", json!({"n": 1}));
+    writer.load(&cards).await.unwrap();
+    analyst.sql("alter table cards drop n; alter table cards add n integer default 7").await;
+
+    let error = writer.round(&cards).await.unwrap_err().to_string();
+    assert!(error.contains("replaced one of its columns"), "{error}");
+    assert!(!writer.reopen().await);
+    let error = writer.load(&cards).await.unwrap_err().to_string();
+    assert!(error.contains("already exists"), "{error}");
+    writer.reopen().await;
+    writer.load(&without_field()).await.unwrap();
+    assert_eq!(analyst.sql("select n from cards").await, "7");
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn columns_stay_the_mirrors_if_a_restore_lowers_their_numbers() {
+    let server = Server::start().await;
+    let analyst = Analyst::of(&server).await;
+    let mut writer = Writer::opened(&server).await;
+    let cards = cards(&["n"], "i32", json!({"n": 1}));
+    for collections in [&cards, &without_field(), &cards] {
+        writer.load(collections).await.unwrap();
+    }
+    // Like a dump, this leaves out the dropped column.
+    let restore = "alter table cards rename to before; set role mirror;
+        create table quorate.cards (like before including all); reset role;
+        insert into cards table before; drop table before; update _quorate_tables set relation = 'cards'";
+    analyst.sql(restore).await;
+    assert!(writer.reopen().await);
+    writer.round(&cards).await.unwrap();
+}
