@@ -48,9 +48,9 @@ pub(crate) fn canonical(json: &[u8]) -> Cow<'_, [u8]> {
     if is_valid { Cow::Owned(out) } else { Cow::Borrowed(json) }
 }
 
-/// Returns true if `whole` has every value of `part` at the same path. Its objects may have further fields.
-pub(crate) fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
-    value_hashes(part).is_subset(&value_hashes(whole))
+/// Returns true if `whole` has each value that only one of the other two has, at the same path.
+pub(crate) fn has_differences_of(whole: &[u8], first: &[u8], second: &[u8]) -> bool {
+    (&value_hashes(first) ^ &value_hashes(second)).is_subset(&value_hashes(whole))
 }
 
 /// Returns a hash of each value with its path. Paths are hashes too, so that a long name is not copied for each value.
@@ -255,10 +255,10 @@ mod tests {
     }
 
     #[test]
-    fn part_may_lack_only_fields() {
+    fn differences_are_compared_by_path_and_value() {
         let whole = br#"{"card":"***","fee":0,"lines":[{"n":1,"note":null},2]}"#;
         for part in ["{}", r#"{ "fee": 0.0 }"#, r#"{"lines":[{"n":1},2],"card":"***"}"#] {
-            assert!(is_part_of(part.as_bytes(), whole), "{part}");
+            assert!(has_differences_of(whole, whole, part.as_bytes()), "{part}");
         }
         for other in [
             r#"{"card":"4242"}"#,
@@ -269,8 +269,11 @@ mod tests {
             r#"{"lines":[2,{"n":1}]}"#,
             "[]",
         ] {
-            assert!(!is_part_of(other.as_bytes(), whole), "{other}");
+            assert!(!has_differences_of(whole, whole, other.as_bytes()), "{other}");
         }
+        let card = br#"{"card":"4242"}"#;
+        assert!(has_differences_of(whole, card, br#"{"card":"4242","fee":0}"#));
+        assert!(!has_differences_of(whole, card, br#"{"card":"5555"}"#));
     }
 
     #[test]

@@ -124,6 +124,7 @@ fn commands_may_differ_in_a_field_that_the_module_does_not_show() {
     let mut bank = Bank::new();
     let first = bank.send(r#"{"to":"ann","pin":1}"#);
     assert_eq!(bank.send(r#"{"pin":1,"to":"ann"}"#), first);
+    assert_eq!(bank.send(r#"{"to":"ann","pin":1,"fee":0}"#), first);
     assert_eq!(bank.send(r#"{"to":"ann","pin":2}"#), UNDECIDED);
 }
 

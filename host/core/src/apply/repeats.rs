@@ -12,7 +12,7 @@ use quorate_protocol::v2::KeyLifetime;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
 use crate::idempotency::{KEPT_BYTES_MAX, KeyLedger, PAYLOADS_UP_TO_BYTES};
-use crate::json_spelling::{canonical, is_part_of};
+use crate::json_spelling::{canonical, has_differences_of};
 use crate::levels;
 use crate::records::{KeyedResponse, half_hash};
 
@@ -72,7 +72,9 @@ impl EntryExecutor<'_> {
         }
         self.check_module_takes(command, payload)?;
         let Some(meaning) = self.command_as_json(payload)? else { return Ok(Likeness::Unknown) };
-        if self.has_hash(command, &meaning, hash) && !self.hides_value(&meaning, payload) {
+        if self.has_hash(command, &meaning, hash)
+            && self.shows_differences(&meaning, &meaning, payload)
+        {
             return Ok(Likeness::Same);
         }
         let Some(first_payload) = &first.payload else { return Ok(Likeness::Unknown) };
@@ -89,9 +91,8 @@ impl EntryExecutor<'_> {
             // The first command had another session, or was encoded for another module. It may still be this one.
             return Ok(Likeness::Unknown);
         }
-        let may_differ =
-            self.hides_value(&meaning, first_payload) || self.hides_value(&meaning, payload);
-        Ok(if may_differ { Likeness::Unknown } else { Likeness::Same })
+        let is_same = self.shows_differences(&meaning, first_payload, payload);
+        Ok(if is_same { Likeness::Same } else { Likeness::Unknown })
     }
 
     /// Returns true if `hash` was stored for this payload, in the session of `command`.
@@ -117,10 +118,11 @@ impl EntryExecutor<'_> {
         hasher.finalize().into()
     }
 
-    /// Returns true unless the module has only added fields to `payload`. A type may leave out or mask a value when it
-    /// writes a command, such as a password, and two commands may differ in that value. An alias looks the same.
-    fn hides_value(&self, meaning: &[u8], payload: &[u8]) -> bool {
-        !(self.has_json_payloads() && is_part_of(payload, meaning))
+    /// Returns true if two payloads differ only in values that their common `meaning` shows, which are defaults. A type
+    /// may leave out or mask a value when it writes a command, such as a password, and two commands may differ in that
+    /// value. An alias, or a value that the module writes in another form, looks the same.
+    fn shows_differences(&self, meaning: &[u8], first: &[u8], second: &[u8]) -> bool {
+        self.has_json_payloads() && has_differences_of(meaning, first, second)
     }
 
     fn has_json_payloads(&self) -> bool {
