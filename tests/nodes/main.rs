@@ -41,6 +41,7 @@ mod session_admin;
 mod sessions;
 mod simulation;
 mod simulator;
+mod slow_followers;
 mod splits;
 mod stalls;
 mod users;

@@ -17,6 +17,7 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+mod append_pipeline;
 mod elections;
 pub mod giving_way;
 pub mod hurry;

@@ -264,6 +264,11 @@ impl LogStore {
         self.shared().in_memory().tail.bytes_of(range)
     }
 
+    /// Returns [`Config::unsynced_bytes_max`].
+    pub fn unsynced_bytes_max(&self) -> usize {
+        self.shared().config.unsynced_bytes_max
+    }
+
     /// Returns the last durable vote.
     pub fn vote(&self) -> Option<Vote> {
         self.shared().in_memory().vote

@@ -39,6 +39,7 @@ use super::super::timing::Timing;
 use super::super::types::{LeaderId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::append_pipeline::{self, AppendWindow};
 use super::elections::sits_out;
 use super::giving_way::{Fitness, LastPiece};
 use super::hurry::HurriedPeers;
@@ -662,6 +663,8 @@ impl PeerService {
         self.admit(envelope).await?;
         let received_bytes = self.received_bytes_counter(envelope);
         let raft = self.deps.consensus.raft().clone();
+        let driver = self.deps.driver.clone();
+        let window = AppendWindow::new(self.deps.log.unsynced_bytes_max());
         let leader = envelope.from.node;
         let mut previous = rpc::decode_opening(opening).map_err(refused)?;
         // Dropping `stream_guard` tells `succession` that the leader may be gone.
@@ -670,10 +673,14 @@ impl PeerService {
             let service = Arc::clone(&self);
             received_bytes.inc_by(body.len() as u64);
             let previous = previous.take();
-            async move { service.receive_streamed_append(leader, &body, previous).await }
+            let room = window.clone().reserve(body.len());
+            async move {
+                let permit = room.await;
+                let append = service.receive_streamed_append(leader, &body, previous).await;
+                append.map(|append| (append, permit))
+            }
         });
-        let answers = raft
-            .stream_append(end_at_refusal(requests).boxed())
+        let answers = append_pipeline::submit(raft, &driver, end_at_refusal(requests).boxed())
             .map(|answer| answer.map(|result| rpc::encode_stream_result(&result)).map_err(refused));
         Ok(answers.boxed())
     }
