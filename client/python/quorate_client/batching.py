@@ -14,6 +14,8 @@
 #
 # After a split, A may have to move to the queue of a new cluster. To stay ahead of later commands
 # there, it *reserves* a number in that queue in advance.
+#
+# All batches go to the link's current node, except that a flush may *divert* queries (`spreading.py`).
 
 from __future__ import annotations
 
@@ -22,6 +24,7 @@ import builtins as _builtins
 import contextlib
 import itertools as _itertools
 import time
+from collections import abc
 
 from .async_http import _AsyncResponse, _loop_local, _restart_timeout
 from .async_io import _async_repeat
@@ -37,6 +40,7 @@ from .sequences import (
     _missing_result_error,
     _Sequence,
 )
+from .spreading import _QueryBalancer, _QueryTrip
 from .streams import SILENCE_MAX
 
 #: A request is *open* until it ends or is overdue. If this many are open, only full batches are sent.
@@ -82,7 +86,9 @@ def _queue_at(link: _Link, *, is_command: bool) -> _CallQueue:
     """Returns the running event loop's queue for the commands or the queries of a link."""
 
     def create() -> _CallQueue:
-        queue = _CallQueue(is_ordered=is_command and link.is_ordered)
+        may_spread = not is_command and len(link.urls) > 1
+        balancer = _QueryBalancer(link.urls) if may_spread else None
+        queue = _CallQueue(is_ordered=is_command and link.is_ordered, balancer=balancer)
         if link.source is not None:
             # This cluster was split off `link.source`, whose pending commands may move here.
             _queue_at(link.source, is_command=is_command).reserve_numbers_in(queue, before=None)
@@ -118,10 +124,14 @@ class _Batch:
     """
 
     def __init__(
-        self, queue: _CallQueue, first: _Call, after: int | None, *, can_share: bool
+        self, queue: _CallQueue, first: _Call, after: int | None, *, offset: int, can_share: bool
     ) -> None:
         #: The node that gets the request, as a position in the link's list of URLs that wraps around.
-        self.node = first.link.node
+        self.node = first.link.node + offset
+        #: Distance from the link's current node. It is 0 unless the batch has diverted queries.
+        self.offset = offset
+        #: Is set for queries, if the link has several nodes.
+        self.trip: _QueryTrip | None = None
         self.token = first.token
         #: The partition that the request names, such as "2 of 4".
         self.place = first.place
@@ -198,21 +208,33 @@ class _Batch:
         # With only one URL, a retry may reach the same slow node. So wait longer for each attempt of the
         # call that has timed out (`silences`). `patience` returns the time to wait.
         silences = 0 if len(self._link.urls) > 1 else self.attempts[0].call.silences
-        seconds = self._link.patience(silences) + extra_time
+        patience = self._link.patience(silences)
+        if self.trip is not None:
+            patience = min(patience, self.trip.patience)
         if self._overdue_timer is not None:
             self._overdue_timer.cancel()
-        self._overdue_timer = asyncio.get_running_loop().call_later(seconds, self._become_overdue)
+        loop = asyncio.get_running_loop()
+        self._overdue_timer = loop.call_later(patience + extra_time, self._become_overdue)
 
     def _become_overdue(self) -> None:
-        for attempt in self.attempts:
-            attempt.fail(_OverdueError("it is silent"))
+        self._fail(_OverdueError("it is silent"))
         self._close()
+
+    def _fail(self, error: Exception) -> None:
+        for attempt in self.attempts:
+            if self.offset == 0:
+                attempt.fail(error)
+            else:
+                self._queue.send_home(attempt, self)
 
     def _deliver(self, attempt: _CallAttempt, reply: _Reply) -> None:
         """Passes a reply to its call, unless the call no longer waits for this request."""
         if attempt.call.number not in self._unanswered:
             return
         self._unanswered.remove(attempt.call.number)
+        if self.trip is not None and not self.trip.accepts(reply):
+            self._queue.send_home(attempt, self)
+            return
         if reply.status == 200:
             self._link.answered_after(time.monotonic() - self._sent_at)
         if reply.status == _GONE:
@@ -228,8 +250,7 @@ class _Batch:
         try:
             await self._exchange(request)
         except Exception as error:  # noqa: BLE001 - each caller gets it
-            for attempt in self.attempts:
-                attempt.fail(error)
+            self._fail(error)
 
     async def _exchange(self, request: _HttpRequest) -> None:
         upload_time = len(request.body) / _SLOW_UPLOAD_RATE
@@ -277,9 +298,10 @@ class _Batch:
 class _CallQueue:
     """The commands of a client, or its queries. All tables here are keyed by the calls' numbers."""
 
-    def __init__(self, *, is_ordered: bool) -> None:
+    def __init__(self, *, is_ordered: bool, balancer: _QueryBalancer | None) -> None:
         self.sequence = _Sequence()
         self._is_ordered = is_ordered
+        self._balancer = balancer
         #: The current attempt of each call. A call has none during a backoff, or with a reserved number.
         self._attempts: dict[int, _CallAttempt] = {}
         #: All batches that have carried each call. Overdue ones may still be running.
@@ -374,8 +396,16 @@ class _CallQueue:
         if not any(batch.may_answer(call) for batch in self._batches.get(call.number, ())):
             self.take_late_outcome(call, self._gone.pop(call.number))
 
+    def send_home(self, attempt: _CallAttempt, diverted: _Batch) -> None:
+        """Makes the attempt of a diverted query ready again. The next flush sends it to the home node."""
+        if attempt.batch is diverted:
+            attempt.batch = None
+            self._schedule_flush()
+
     def release(self, batch: _Batch) -> None:
-        """Notes that a batch is no longer open."""
+        """Notes that a batch is no longer open. An overdue batch calls this again when it ends."""
+        if batch.trip is not None and batch in self._open_batches:
+            batch.trip.end()
         self._open_batches.discard(batch)
         if self._attempts:
             self._schedule_flush()
@@ -419,25 +449,54 @@ class _CallQueue:
         can join it. Otherwise it is dropped, and its attempts stay ready for the next flush.
         """
         self._is_flush_scheduled = False
-        last = self._pack_ordered() if self._is_ordered else self._pack_unordered()
-        has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
-        if last is not None and (has_room or last.is_solitary):
+        if self._balancer is not None and self._balancer.is_spreading:
+            self._flush_spread(self._balancer)
+            return
+        if self._is_ordered:
+            last = self._pack_ordered()
+        else:
+            last = self._pack_unordered(self._ready_attempts(), offset=0)
+        self._start_last(last, open_requests=len(self._open_batches))
+
+    def _flush_spread(self, balancer: _QueryBalancer) -> None:
+        """Flushes queries to several nodes. Each has its own limit of open requests, so none holds up another."""
+        ready = self._ready_attempts()
+        if not ready:
+            return
+        # Only the first request of a query may be diverted.
+        staying = [attempt for attempt in ready if attempt.call.number in self._batches]
+        movable = [attempt for attempt in ready if attempt.call.number not in self._batches]
+        attempts = iter(staying + movable)
+        home = ready[0].call.link.node
+        for offset, count in enumerate(balancer.divide(home, len(ready), len(staying))):
+            last = self._pack_unordered(_itertools.islice(attempts, count), offset=offset)
+            self._start_last(last, open_requests=balancer.node_at(home + offset).open_requests)
+
+    def _start_last(self, last: _Batch | None, *, open_requests: int) -> None:
+        if last is not None and (open_requests < _OPEN_REQUESTS_MAX or last.is_solitary):
             self._start(last)
 
-    def _pack_unordered(self) -> _Batch | None:
-        """Packs all ready attempts, oldest first. Returns the last batch, which is not sent yet."""
+    def _ready_attempts(self) -> list[_CallAttempt]:
+        """Returns the ready attempts of queries or unordered commands, oldest first."""
+        ready = []
+        for number in _itertools.islice(self.sequence.pending, _SENT_CALLS_MAX):
+            attempt = self._attempts.get(number)
+            if attempt is not None and attempt.batch is None and not attempt.reply.done():
+                ready.append(attempt)
+        return ready
+
+    def _pack_unordered(self, attempts: abc.Iterable[_CallAttempt], *, offset: int) -> _Batch | None:
+        """Packs attempts for one node. Returns the last batch, which is not sent yet."""
         filling: _Batch | None = None
         # False if the node has recently refused a batch. All calls go to that node, so ask only once.
         takes_batches: bool | None = None
-        for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
-            attempt = self._attempts.get(number)
-            if attempt is None or attempt.batch is not None or attempt.reply.done():
-                continue
+        for attempt in attempts:
+            call = attempt.call
             call.node = call.link.node
             if takes_batches is None:
-                takes_batches = call.link.takes_batches(call.url)
+                takes_batches = call.link.takes_batches(call.link.url_of(call.node + offset))
             after = 0 if _is_numbered(call, node_takes_batches=takes_batches) else None
-            filling = self._pack(filling, attempt, after, takes_batches=takes_batches)
+            filling = self._pack(filling, attempt, after, offset=offset, takes_batches=takes_batches)
         return filling
 
     def _pack_ordered(self) -> _Batch | None:
@@ -477,7 +536,7 @@ class _CallQueue:
             if not may_follow:
                 break
             after = earlier_number if is_numbered else None
-            filling = self._pack(filling, attempt, after, takes_batches=takes_batches)
+            filling = self._pack(filling, attempt, after, offset=0, takes_batches=takes_batches)
             earlier_batch = filling
             earlier_number = number
         return filling
@@ -488,11 +547,12 @@ class _CallQueue:
         attempt: _CallAttempt,
         after: int | None,
         *,
+        offset: int,
         takes_batches: bool,
     ) -> _Batch:
         """Adds an attempt to `filling`, or else sends that batch and begins a new one.
 
-        Returns the batch that has the attempt. `after` is as in `_Batch`.
+        Returns the batch that has the attempt. `after` and `offset` are as in `_Batch`.
         """
         call = attempt.call
         is_numbered = after is not None
@@ -503,7 +563,7 @@ class _CallQueue:
                 filling.add(attempt, size)
                 return filling
             self._start(filling)
-        batch = _Batch(self, call, after, can_share=can_share)
+        batch = _Batch(self, call, after, offset=offset, can_share=can_share)
         batch.add(attempt, size)
         return batch
 
@@ -519,6 +579,10 @@ class _CallQueue:
             return
         for attempt in batch.attempts:
             self._batches.setdefault(attempt.call.number, []).append(batch)
+        if self._balancer is not None:
+            calls = [attempt.call for attempt in batch.attempts]
+            batch.trip = _QueryTrip(self._balancer, calls, batch.offset)
+            request.url = batch.trip.url
         self._open_batches.add(batch)
         batch.start(request)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins as _builtins
 import contextlib
 import http.client
+import math as _math
 import os
 import socket
 import ssl
@@ -35,11 +36,12 @@ def _process_local(link: _Link, name: str, create: abc.Callable[[], object]) -> 
     return link.local.setdefault(key, create())
 
 
-def _post(call: _Call, request: _HttpRequest) -> _Reply:
-    """Sends a request, and reads the whole response."""
-    pool: _ConnectionPool = _process_local(call.link, call.url, lambda: _ConnectionPool(call.url))
+def _post(call: _Call, request: _HttpRequest, patience: float = _math.inf) -> _Reply:
+    """Sends a request, and reads the whole response. `patience` can shorten the wait for a silent node."""
+    url = request.url
+    pool: _ConnectionPool = _process_local(call.link, url, lambda: _ConnectionPool(url))
     began = time.monotonic()
-    with pool.response(request, call.time_limit) as response:
+    with pool.response(request, min(call.time_limit, patience)) as response:
         request.note_response(response.status, response.headers.get)
         call.retry_after = response.headers["retry-after"]
         body = response.read()

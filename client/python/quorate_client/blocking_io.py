@@ -38,6 +38,7 @@ from .sequences import (
     _missing_result_error,
     _Sequence,
 )
+from .spreading import _QueryBalancer
 from .streams import _CHUNK_BYTES_MAX, SILENCE_MAX, _EventParser, _read_session_event, _Result
 
 
@@ -96,11 +97,16 @@ def _attempts_at_link(call: _Call) -> abc.Iterator[abc.Callable[[_Call], _Reply]
     A command also gets a number, by which the cluster recognises its repeats. It holds that number
     until the `with` block ends.
     """
+    link = call.link
+    if call.is_query and len(link.urls) > 1:
+        balancer: _QueryBalancer = _process_local(link, "queries", lambda: _QueryBalancer(link.urls))
+        yield lambda query: _attempt_query(query, balancer, may_divert=query.is_first_attempt)
+        return
     if not call.is_command:
         yield _attempt_singly
         return
     # The sequence hands out the numbers. The child of a fork must not share it, so each process has one.
-    sequence: _Sequence = _process_local(call.link, "sequence", _Sequence)
+    sequence: _Sequence = _process_local(link, "sequence", _Sequence)
     call.number = sequence.add(call)
     try:
         yield lambda command: _attempt_command(command, sequence)
@@ -111,6 +117,24 @@ def _attempts_at_link(call: _Call) -> abc.Iterator[abc.Callable[[_Call], _Reply]
 def _attempt_singly(call: _Call) -> _Reply:
     """Makes one attempt at the call's own path, and not in a batch."""
     return _post(call, call.single_request())
+
+
+def _attempt_query(call: _Call, balancer: _QueryBalancer, *, may_divert: bool) -> _Reply:
+    """Makes one attempt at a query, at the node that `balancer` chooses (`spreading.py`)."""
+    request = call.single_request()
+    trip = balancer.begin_single(call, may_divert=may_divert)
+    request.url = trip.url
+    try:
+        reply = _post(call, request, trip.patience)
+        if trip.accepts(reply):
+            return reply
+    except (*_CONNECTION_ERRORS, ValueError):
+        # A `ValueError` comes from an invalid URL.
+        if not trip.is_diverted:
+            raise
+    finally:
+        trip.end()
+    return _attempt_query(call, balancer, may_divert=False)
 
 
 def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:

@@ -102,6 +102,7 @@ class _Call:
     """A request that goes to one node after another, until one answers or the deadline passes."""
 
     is_command = False
+    is_query = False
     #: Empty unless this is a command with an idempotency key.
     key = ""
     #: Number of the call among those of its client (`sequences.py`). 0 until it has one.
@@ -164,7 +165,11 @@ class _Call:
 
     @property
     def url(self) -> str:
-        return self.link.urls[self.node % len(self.link.urls)]
+        return self.link.url_of(self.node)
+
+    @property
+    def is_first_attempt(self) -> bool:
+        return self._attempts == 1
 
     @property
     def time_left(self) -> float:

@@ -76,7 +76,7 @@ class _Link:
         #: that owner and a name.
         self.local: dict[tuple[object, str], Any] = {}
 
-        #: The node that is asked next. This number only grows, so take it modulo the length of `urls`.
+        #: The node that is asked next. This number only grows, and `url_of` wraps it around.
         self.node = 0
         #: Tells if the cluster takes numbered commands (`sequences.py`). `None` until that is known.
         self.has_sequences: bool | None = None
@@ -168,7 +168,9 @@ class _Link:
 
     def query_call(self, path: str, content: object) -> _Call:
         payload = _encode_payload(self.types, content, "query" + path)
-        return _Call(self, "/v1/query" + path, payload, {})
+        call = _Call(self, "/v1/query" + path, payload, {})
+        call.is_query = True
+        return call
 
     def stream_call(self) -> _Call:
         """Returns the call that opens a stream. The first stream creates the session."""
@@ -198,6 +200,9 @@ class _Link:
         call = _Call(self, "/v1/close", ABSENT, {"Quorate-Session": self.session})
         call.deadline = time.monotonic() + _CLOSE_TIME_MAX
         return call
+
+    def url_of(self, node: int) -> str:
+        return self.urls[node % len(self.urls)]
 
     def takes_batches(self, url: str) -> bool:
         """Tells if a node takes *batches*: several calls in one request (`sequences.py`)."""

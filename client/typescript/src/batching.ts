@@ -12,6 +12,8 @@
 //
 // Old clusters do not know numbers. So commands also get idempotency keys, until a response shows that
 // the cluster takes numbers.
+//
+// All requests go to the link's current node, except that a flush may *divert* queries (`spreading.ts`).
 
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
 import type { ClientCall } from "./client-call.ts";
@@ -19,6 +21,7 @@ import { AttemptFailure, QuorateError, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { builtinModule, randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
+import { QueryBalancer, QueryTrip } from "./spreading.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
 /**
@@ -113,6 +116,8 @@ class CallQueue implements RequestOwner {
   /** Time at which the queue last became empty. The first call begins a sequence, whatever the clock says. */
   private idleSince = -Infinity;
   private openRequests = 0;
+  /** Is set for queries, if the link has several nodes. */
+  private readonly balancer: QueryBalancer | undefined;
   private isFlushScheduled = false;
   /** The request to which the current flush adds calls. */
   private filling: CallRequest | undefined;
@@ -122,6 +127,7 @@ class CallQueue implements RequestOwner {
   constructor(link: ClusterLink, kind: CallQueue["kind"]) {
     this.link = link;
     this.kind = kind;
+    if (kind === "queries" && link.urls.length > 1) this.balancer = new QueryBalancer(link.urls);
   }
 
   /** Gives a new call its number. The caller must `remove` the call in the end. */
@@ -226,6 +232,13 @@ class CallQueue implements RequestOwner {
 
   /** The request of an earlier attempt may answer late. Its result counts only if it is an outcome. */
   receive(request: CallRequest, call: QueuedCall, received: CallResult): void {
+    const isFailure = "error" in received && received.error instanceof AttemptFailure;
+    if (isFailure && request.trip?.isDiverted) {
+      // The attempt becomes ready again, and the next flush sends it to the home node.
+      if (call.attempt?.request === request) call.attempt.request = undefined;
+      this.scheduleFlush();
+      return;
+    }
     // The cluster keeps no large response for a repeat. The short error of the repeat can overtake the
     // response of the attempt that has run, so it counts only when no other request can answer.
     let result = received;
@@ -312,29 +325,55 @@ class CallQueue implements RequestOwner {
   private flush(): void {
     this.isFlushScheduled = false;
     this.filling = undefined;
-    // This is false for a while after a batch to the current node was refused.
-    const takesBatches = this.link.takesBatches(this.link.node);
-    if (this.kind === "ordered") this.flushOrdered(takesBatches);
-    else this.flushUnordered(takesBatches);
+    if (this.kind === "ordered") {
+      this.flushOrdered();
+    } else if (this.balancer?.isSpreading) {
+      this.flushSpread(this.balancer);
+    } else {
+      this.packUnordered(this.readyCalls(), this.link.node);
+      this.sendPartialBatch(this.openRequests);
+    }
   }
 
-  /** Flushes queries or unordered commands. A call that is not ready holds up no other call. */
-  private flushUnordered(takesBatches: boolean): void {
+  /** Returns the queries or unordered commands to send. A call that is not ready holds up no other call. */
+  private readyCalls(): QueuedCall[] {
+    const ready: QueuedCall[] = [];
     let visited = 0;
     for (const call of this.pending) {
       visited += 1;
       if (visited > SENT_CALLS_MAX) break;
       const { attempt } = call;
-      if (!attempt?.isReady || attempt.request !== undefined) continue;
+      if (attempt?.isReady && attempt.request === undefined) ready.push(call);
+    }
+    return ready;
+  }
+
+  /** Flushes queries to several nodes. Each has its own limit of open requests, so none holds up another. */
+  private flushSpread(balancer: QueryBalancer): void {
+    const ready = this.readyCalls();
+    // Only the first request of a query may be diverted.
+    const staying = ready.filter((call) => call.requests.length > 0);
+    const calls = staying.concat(ready.filter((call) => call.requests.length === 0));
+    const home = this.link.node;
+    for (const { node, offset, count } of balancer.divide(home, calls.length, staying.length)) {
+      this.packUnordered(calls.splice(0, count), home + offset);
+      this.sendPartialBatch(node.openRequests);
+    }
+  }
+
+  private packUnordered(calls: QueuedCall[], node: number): void {
+    const takesBatches = this.link.takesBatches(node);
+    for (const call of calls) {
       // An unordered command has no predecessor.
       const after = this.isNumbered(call, takesBatches) ? 0 : undefined;
-      this.pack(call, attempt.token, after, takesBatches);
+      this.pack(call, node, after, takesBatches);
     }
-    if (this.maySendPartialBatch()) this.sendFilling();
   }
 
   /** Flushes ordered commands, up to the first that must wait. No later command may overtake it. */
-  private flushOrdered(takesBatches: boolean): void {
+  private flushOrdered(): void {
+    const { node } = this.link;
+    const takesBatches = this.link.takesBatches(node);
     let earlier: EarlierCall | undefined;
     let visited = 0;
     for (const call of this.pending) {
@@ -355,15 +394,17 @@ class CallQueue implements RequestOwner {
       const isNumbered = this.isNumbered(call, takesBatches);
       if (earlier !== undefined && !this.mayFollow(earlier.request, attempt, isNumbered)) break;
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
-      const request: CallRequest = this.pack(call, attempt.token, after, takesBatches);
+      const request: CallRequest = this.pack(call, node, after, takesBatches);
       earlier = { number, request };
     }
-    if (this.maySendPartialBatch()) this.sendFilling();
+    this.sendPartialBatch(this.openRequests);
   }
 
-  private maySendPartialBatch(): boolean {
+  /** Sends the request that is being filled if few are open, and otherwise drops it. */
+  private sendPartialBatch(openRequests: number): void {
     const openMax = this.pending.size < MANY_CALLS ? OPEN_REQUESTS_MAX : OPEN_REQUESTS_MAX / 2;
-    return this.openRequests < openMax;
+    if (openRequests < openMax) this.sendFilling();
+    this.filling = undefined;
   }
 
   /** Tells if the next attempt of a call is sent with its number. */
@@ -394,10 +435,11 @@ class CallQueue implements RequestOwner {
    */
   private pack(
     call: QueuedCall,
-    token: string | undefined,
+    node: number,
     after: number | undefined,
     takesBatches: boolean,
   ): CallRequest {
+    const token = call.attempt?.token;
     const isNumbered = after !== undefined;
     const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
     const chars = call.path.length + call.key.length + call.body.length;
@@ -412,7 +454,7 @@ class CallQueue implements RequestOwner {
     const needsNewRequest = !mayShare || !fits;
     if (needsNewRequest) this.sendFilling();
 
-    const request = this.filling ?? new CallRequest(this, token, call.place, after);
+    const request = this.filling ?? new CallRequest(this, node, token, call.place, after);
     request.calls.push(call);
     request.chars += chars;
     this.filling = request;
@@ -430,12 +472,18 @@ class CallQueue implements RequestOwner {
     const areNumbersEnough = request.isNumbered && this.link.hasSequences === true;
     const needsKeys = this.kind !== "queries" && !areNumbersEnough;
     for (const call of request.calls) {
-      call.retries.node = request.node;
+      call.retries.node = this.link.node;
       // A command that may have run gets no new key, because the cluster would not recognise the repeat.
       // The cluster remembers idempotency keys with this prefix for minutes, and others for hours.
       if (needsKeys && call.retries.applied === "no") call.key ||= `quorate-${randomDigits()}`;
       if (call.attempt !== undefined) call.attempt.request = request;
       call.requests.push(request);
+    }
+    if (this.balancer !== undefined) {
+      const { node, calls } = request;
+      const home = this.link.node;
+      const deadline = Math.min(...calls.map((call) => call.retries.deadline));
+      request.trip = new QueryTrip(this.balancer, { home, node, count: calls.length, deadline });
     }
     this.openRequests += 1;
     void request.run();

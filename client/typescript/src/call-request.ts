@@ -24,6 +24,7 @@ import type { ClusterLink } from "./link.ts";
 import type { ModuleTypes } from "./module-types.ts";
 import type { ResponseHead } from "./response.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
+import type { QueryTrip } from "./spreading.ts";
 import { SILENCE_MAX } from "./streams.ts";
 import type { HttpExchange } from "./transport.ts";
 
@@ -62,6 +63,8 @@ class CallRequest {
   readonly calls: QueuedCall[] = [];
   /** Total length of the calls' paths, keys and bodies. */
   chars = 0;
+  /** Is set for queries, if the link has several nodes. */
+  trip: QueryTrip | undefined;
   private readonly owner: RequestOwner;
   /**
    * The number of the command that must run before the first call of this request, or 0 if there is
@@ -82,12 +85,13 @@ class CallRequest {
 
   constructor(
     owner: RequestOwner,
+    node: number,
     token: string | undefined,
     place: string,
     after: number | undefined,
   ) {
     this.owner = owner;
-    this.node = owner.link.node;
+    this.node = node;
     this.token = token;
     this.place = place;
     this.after = after;
@@ -139,8 +143,10 @@ class CallRequest {
 
   private close(): void {
     clearTimeout(this.overdueTimer);
-    if (this.isOpen) this.owner.release();
+    if (!this.isOpen) return;
     this.isOpen = false;
+    this.trip?.end();
+    this.owner.release();
   }
 
   /** Even an overdue request ends at some point: after `SILENCE_MAX` without progress, its node counts as dead. */
@@ -158,7 +164,8 @@ class CallRequest {
     // patience for each earlier attempt that has timed out. `silences` counts these attempts.
     const silences = link.urls.length > 1 ? 0 : (this.calls[0]?.retries.silences ?? 0);
     // The link has its own patience, which grows for a while after a slow answer. The longer one counts.
-    const patience = Math.max(link.patience.milliseconds, growingPatience(silences));
+    const usualPatience = Math.max(link.patience.milliseconds, growingPatience(silences));
+    const patience = Math.min(usualPatience, this.trip?.patience ?? Infinity);
     this.overdueTimer = setTimeout(() => this.becomeOverdue(), patience + extraTime);
   }
 
@@ -173,6 +180,7 @@ class CallRequest {
     const wasWaiting = this.unanswered.delete(call);
     if (!wasWaiting) return;
     const duration = Date.now() - this.sentAt;
+    if ("text" in result || result.error instanceof QuorateError) this.trip?.noteAnswer(duration);
     if ("text" in result) {
       this.owner.link.patience.answeredAfter(duration);
     } else if (duration > PATIENCE + this.uploadTime) {

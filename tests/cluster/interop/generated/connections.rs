@@ -65,6 +65,50 @@ async fn concurrent_calls_share_requests() {
     assert!((50..150).contains(&batches), "{batches}");
 }
 
+#[tokio::test]
+#[ignore = "soak"]
+async fn concurrent_queries_reach_all_nodes() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.copy(&["pages.ts", "pages.py"]);
+    project.compile("pages.ts");
+    let settings = Settings { nodes: 3, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    for node in cluster.ids() {
+        cluster.wait_until_ready(node).await.unwrap();
+    }
+    for program in ["pages.js", "pages.py"] {
+        let before = single_queries(&cluster).await;
+        succeed(project.command(program).args(urls(&cluster)));
+        let after = single_queries(&cluster).await;
+        // A client's first query to a node has a request of its own.
+        let has_reached_all = before.iter().zip(&after).all(|(before, after)| after > before);
+        assert!(has_reached_all, "{program}: {before:?}, then {after:?}");
+    }
+}
+
+/// Returns how many queries each node has answered outside of batches.
+async fn single_queries(cluster: &Cluster) -> Vec<u64> {
+    let mut counts = Vec::new();
+    for node in cluster.ids() {
+        let metrics = cluster.metrics(node).await.unwrap();
+        counts.push(metrics.get("quorate_http_requests_total{route=\"query\",status=\"200\"}"));
+    }
+    counts
+}
+
+#[test]
+#[ignore = "tools"]
+fn generated_clients_spread_queries_and_avoid_faulty_nodes() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.compile("client.ts");
+    for file in ["spreading.js", "spreading.py"] {
+        project.copy(&[file]);
+        succeed(&mut project.command(file));
+    }
+}
+
 #[test]
 #[ignore = "tools"]
 fn typescript_client_speaks_http_and_keeps_users_apart() {
