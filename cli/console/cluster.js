@@ -144,7 +144,7 @@ function nodesOf(report, before) {
  */
 function stateOf(status, problems, report) {
   if (!status) return { state: "no answer", tone: "bad" };
-  if (status.role === "stopped") return { state: "not started", tone: "bad" };
+  if (status.role === "stopped") return { state: "not serving", tone: status.activity ? "warning" : "bad" };
   // The role alone can mislead: a node that has lost the majority still calls itself leader or follower.
   if (report.leader === undefined) return { state: "no leader", tone: "bad" };
   const isOldLeader = status.role === "leader" && status["node-id"] !== report.leader;

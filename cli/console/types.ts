@@ -37,6 +37,8 @@ export interface Status {
   health?: { problem?: string; voters: number; "voters-answering": number };
   /** An operator keeps this node from leading. */
   drained?: boolean;
+  /** The node is compiling a module or receiving a snapshot. */
+  activity?: string;
   term: string;
   "committed-index": string;
   "applied-index": string;

@@ -187,12 +187,15 @@ groups:
         annotations:
           summary: Commands wait for the disk of the node.
 
+      # A transfer that fails and begins again keeps moving, so it never counts as a stall.
       - alert: QuorateFollowerBehind
-        expr: quorate_raft_replication_lag_entries > 1024
+        expr: >-
+          quorate_raft_replication_lag_entries > 1024
+          or max_over_time(quorate_server_receiving_snapshot[2m]) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A member lacks many log entries.
+          summary: A member lacks many log entries, or is still receiving a snapshot.
 
       - alert: QuorateFileDescriptors
         expr: >-

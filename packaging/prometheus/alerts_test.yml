@@ -250,6 +250,21 @@ tests:
           - {labels: '{alertname="QuorateSlowDisk", job="quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateFollowerBehind", job="quorate", instance="a"}', value: 1}
 
+  - name: one node compiles a module, one receives a snapshot, and one keeps receiving it
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_compiling{job="quorate", instance="a"}', values: 1 0x20}
+      - {series: 'quorate_server_receiving_snapshot{job="quorate", instance="b"}', values: 1x5 0x15}
+      - {series: 'quorate_server_receiving_snapshot{job="quorate", instance="c"}', values: 1x5 0 1x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="QuorateFollowerBehind", job="quorate", instance="c"}', value: 1}
+
   - name: file descriptors run out
     interval: 1m
     input_series:

@@ -9,7 +9,7 @@ use quorate_raft::rpc::Kind;
 use tokio::time::sleep;
 
 use crate::memory::{
-    ClientConnection, Cluster, Host, Party, SessionCredentials, done, set, wait_until,
+    ClientConnection, Cluster, Host, LinkFaults, Party, SessionCredentials, done, set, wait_until,
 };
 
 /// Longer than any leader waits before it gives way.
@@ -129,6 +129,74 @@ async fn leader_with_a_hung_thread_names_it_and_gives_way() {
         assert_successor_serves(&served).await;
         assert!(!ill.has_failed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn compilation_is_reported_as_such_until_it_takes_too_long() {
+    let (host, mut client) = Host::with_client().await;
+    client.create_with([1; 16], 3_600_000).await;
+    // A real compilation would block the whole test.
+    let compilation = host.group.apply_status().activities().begin_compilation();
+    host.driver.hang("quorate-apply");
+    client.command(1, set("a", "1")).await;
+    sleep(Duration::from_secs(50)).await;
+    assert_eq!(host.group.health().problem.unwrap(), "the node is compiling a module");
+    assert_eq!([host.metrics.compiling.get(), host.metrics.stalled.get()], [1, 0]);
+
+    wait_for_problem(&host, "the compilation of a module has not ended for 60 s").await;
+    assert_eq!([host.metrics.compiling.get(), host.metrics.stalled.get()], [0, 1]);
+
+    drop(compilation);
+    wait_for_problem(&host, "the node has committed entries, and has applied none for 6 s").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_compiles_longer_than_the_others_gives_way() {
+    let served = start().await;
+    let slow = &served.cluster.hosts[&1];
+    let _compilation = slow.group.apply_status().activities().begin_compilation();
+    slow.driver.hang("quorate-apply");
+    served.client.command(1, large_command()).await;
+    assert_successor_serves(&served).await;
+    assert_eq!(slow.metrics.stalled.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transfer_of_a_snapshot_is_a_stall_only_if_it_stops() {
+    const RECEIVING: &str = "the node is receiving a snapshot";
+    let mut cluster = Cluster::start_with_latency(0, |_, setup| {
+        setup.settings.log_keep_bytes = 1;
+        setup.settings.tuning.log_entries_kept_min = 8;
+        setup.settings.tuning.state.chunk_bytes = 16 << 10;
+    })
+    .await;
+    cluster.make_leader(1).await;
+    let (mut client, _) = cluster.create_session().await;
+    let end = cluster.hosts[&1].last_entry() + 1;
+    let disk = cluster.stop_node(2).await;
+    for request in 1..=40 {
+        assert_eq!(client.call(request, set("a", "1")).await, done());
+    }
+    wait_until("the leader purges its log", || cluster.hosts[&1].first_entry() > end).await;
+
+    // The snapshot contains the module, so it needs minutes at this many bytes per second.
+    let slow = Some((1, 2, 2_000));
+    cluster.network.set_link_faults(LinkFaults { slow, ..LinkFaults::default() });
+    cluster.start_node(2, disk).await;
+    let follower = &cluster.hosts[&2];
+    wait_for_problem(follower, RECEIVING).await;
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(follower.group.health().problem.unwrap(), RECEIVING);
+    assert_eq!([follower.metrics.receiving_snapshot.get(), follower.metrics.stalled.get()], [1, 0]);
+
+    // The leader goes on offering the snapshot.
+    cluster.network.lose_calls(Some(Kind::SnapshotChunk));
+    wait_for_problem(follower, "the transfer of a snapshot has not moved for 60 s").await;
+
+    cluster.network.lose_calls(None);
+    cluster.network.heal();
+    cluster.wait_until_equal().await;
+    wait_until("the follower is healthy", || follower.group.health().problem.is_none()).await;
 }
 
 #[tokio::test(start_paused = true)]

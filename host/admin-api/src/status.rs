@@ -43,6 +43,9 @@ pub struct Status {
     /// An operator does not want this node to lead.
     #[serde(default)]
     pub drained: bool,
+    /// Says that the node is compiling a module or receiving a snapshot. It applies no entry meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity: Option<String>,
     /// Names the thread, file or link at which work waits, and does not move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<String>,

@@ -29,7 +29,7 @@ use quorate_storage::lost_file::LostFile;
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
-use crate::stalls::Stall;
+use crate::stalls::{self, Activity, Stall};
 use crate::tasks::members::NOBODY;
 pub(crate) use read_index::{catch_up, learn_time, prove_current};
 pub(crate) use reporting::report;
@@ -81,6 +81,8 @@ pub(crate) enum Problem {
     DataDiffers,
     /// The node is in contact with a majority, but its work does not move.
     Stalled(Stall),
+    /// The node applies no entry until this work has ended.
+    Occupied(Activity),
     /// The node refuses new clients at this limit. It still leads or follows.
     AtLimit(ClientLimit),
 }
@@ -144,10 +146,12 @@ pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     }
 
     // The cluster can serve, so the verdict names the leader even if this node has a problem.
-    let problem = match node.stalls.current() {
-        Some(stall) => Some(Problem::Stalled(stall)),
-        None => reached_client_limit(node).map(Problem::AtLimit),
-    };
+    let problem = node
+        .stalls
+        .current()
+        .map(Problem::Stalled)
+        .or_else(|| stalls::activity(node).map(Problem::Occupied))
+        .or_else(|| reached_client_limit(node).map(Problem::AtLimit));
     Verdict { leader, problem, voters: count }
 }
 
@@ -230,6 +234,7 @@ impl fmt::Display for Problem {
             Self::NoLeader(count) => write!(f, "no contact with a leader, although {count}"),
             Self::DataDiffers => f.write_str("the data of the nodes differs"),
             Self::Stalled(stall) => stall.fmt(f),
+            Self::Occupied(activity) => activity.fmt(f),
             Self::AtLimit(ClientLimit::Connections) => f.write_str(
                 "new clients are refused: the client port has `gateway.connections-max` connections",
             ),

@@ -8,6 +8,10 @@
 //! A leader that no majority answers cannot tell whose fault that is. It falls silent until one does, because the
 //! others may still hear its heartbeats, and would elect no successor. That does not count as giving way.
 //!
+//! A node that compiles a module or receives a snapshot reports that [`Activity`] instead, until it has not moved for
+//! much longer. Its clients wait all the same. So the rule above acts on a *holdup*: a stall, or an activity that has
+//! not moved for as long.
+//!
 //! - `parts.rs` lists the parts, and reads their counters.
 //! - `large_packets.rs` is the task that looks at the one part without a counter: the network towards the leader.
 //! - `rule.rs` has the rule, without I/O.
@@ -36,8 +40,10 @@ use quorate_raft::network::giving_way::Fitness;
 use quorate_runtime::drive::Instant;
 use tokio::sync::watch::Sender;
 
+use crate::context::NodeContext;
 pub(crate) use give_way::give_way_when_stalled;
 pub(crate) use large_packets::probe_large_packets;
+pub(crate) use parts::Activity;
 pub(crate) use rule::Stall;
 pub(crate) use watch::watch_progress;
 
@@ -49,6 +55,7 @@ const AVOIDANCE_TIME: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
     current: Mutex<Option<Stall>>,
+    holdup: Mutex<Option<Stall>>,
     /// The stall because of which this node has last given way, and the time of that.
     gave_way: Mutex<Option<(Stall, Instant)>>,
     /// This leader gets only the small packets of most other voters.
@@ -61,6 +68,11 @@ impl Stalls {
         *self.current.lock()
     }
 
+    /// Returns the stall, or an activity that has not moved for as long.
+    pub(crate) fn holdup(&self) -> Option<Stall> {
+        *self.holdup.lock()
+    }
+
     /// Returns the stall because of which this node has given way, as long as it avoids leading for that reason.
     pub(crate) fn gave_way(&self, now: Instant) -> Option<Stall> {
         let (stall, at) = (*self.gave_way.lock())?;
@@ -71,4 +83,10 @@ impl Stalls {
     pub(crate) fn forget_giving_way(&self) {
         *self.gave_way.lock() = None;
     }
+}
+
+/// Returns the activity of this node right now, unless it has become a stall.
+pub(crate) fn activity(node: &NodeContext) -> Option<Activity> {
+    let stalled_part = node.stalls.current().map(|stall| stall.part);
+    Activity::of(&node.apply_status).filter(|activity| stalled_part != Some(activity.part()))
 }

@@ -40,6 +40,7 @@ use super::types::{
     AppliedEntry, ApplyResponse, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
+pub mod activities;
 mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;

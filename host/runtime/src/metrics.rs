@@ -306,6 +306,10 @@ metrics! {
         "1 while this node refuses new clients at a limit, else 0";
     busy: Gauge = Gauge::default(), "server_busy",
         "1 while the module takes so much time that calls wait for over a second, else 0";
+    compiling: Gauge = Gauge::default(), "server_compiling",
+        "1 while log entries wait for this node to compile a module, else 0";
+    receiving_snapshot: Gauge = Gauge::default(), "server_receiving_snapshot",
+        "1 while this node receives a snapshot and stores it, else 0";
     stalled: Gauge = Gauge::default(), "server_stalled",
         "1 while work waits at a thread, a file or the network of this node, and does not move, else 0";
     commands_waiting: Gauge = Gauge::default(), "server_commands_waiting_seconds",

@@ -14,6 +14,7 @@ use super::request::Params;
 use super::state::{Admin, AdminState};
 use crate::health::{self, Problem, Verdict};
 use crate::raft_group::RaftGroup;
+use crate::stalls;
 use crate::tasks::level_upgrade::find_old_members;
 
 pub(super) const PATH: &str = "/v1/status/readiness";
@@ -128,10 +129,12 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let status = admin.status();
 
     // The node's health names at most one problem. If the node has no leader, the check `leader` reports this problem.
-    // Otherwise the check `new_clients` reports it. A stall has its own check, because it may come with any problem.
+    // Otherwise the check `new_clients` reports it. Stalls and activities have their own check, because they may
+    // come with any problem.
     let Verdict { leader, problem, .. } = health::verdict(&group.node);
     let problem = problem.filter(|problem| {
-        !matches!(problem, Problem::Stalled(_)) && !still_answers_calls(admin, problem)
+        !matches!(problem, Problem::Stalled(_) | Problem::Occupied(_))
+            && !still_answers_calls(admin, problem)
     });
     let problem = problem.as_ref().map(Problem::to_string);
     let (new_clients_problem, leader_problem) = match leader {
@@ -142,11 +145,12 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let leader_failure = leader_problem.or_else(|| serving_failure(group));
 
     let read_failure = linearizable_read_failure(group).await;
+    let activity = stalls::activity(&group.node).map(|activity| activity.to_string());
     let fault = group.failure().get().map(|fault| fault.message);
     vec![
         Check::new(LEADER_CHECK, leader_failure),
         Check::new("linearizable_read", read_failure.as_deref()),
-        Check::new("progress", group.stall_of_commands().as_deref()),
+        Check::new("progress", group.stall_of_commands().or(activity).as_deref()),
         // A node that should vote, but does not yet, is not ready. An orchestrator then waits before it stops the next
         // node, which could cost the majority.
         Check::new("vote", group.missing_vote().as_deref()),

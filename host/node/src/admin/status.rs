@@ -24,6 +24,7 @@ use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
 use crate::identity::NodeIdentity;
 use crate::raft_group::RaftGroup;
+use crate::stalls::{self, Activity};
 
 pub(super) async fn status(admin: Admin) -> Json<Status> {
     Json(admin.status())
@@ -54,6 +55,7 @@ impl AdminState {
             leader: None,
             health: Some(Health::starting()),
             drained: false,
+            activity: None,
             stall: None,
             gave_way: None,
             term: 0,
@@ -91,6 +93,8 @@ impl AdminState {
         };
         if let Some(group) = self.started() {
             add_started_node(&mut status, group);
+        } else if self.apply_status.activities().is_compiling() {
+            status.activity = Some(Activity::Compiling.to_string());
         }
         status
     }
@@ -133,6 +137,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.leader = health.leader;
     status.health = Some(health);
     status.drained = *group.members().is_drained.borrow();
+    status.activity = stalls::activity(&group.node).map(|activity| activity.to_string());
     let stalls = &group.node.stalls;
     status.stall = stalls.current().map(|stall| stall.to_string());
     status.gave_way = stalls.gave_way(group.node.driver.now()).map(|stall| stall.to_string());

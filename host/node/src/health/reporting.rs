@@ -56,6 +56,10 @@ struct WarningLog {
 
 impl WarningLog {
     fn update(&mut self, node: &NodeContext, verdict: &Verdict, now: Instant) {
+        // An activity deserves no warning, but is no recovery either.
+        if matches!(verdict.problem, Some(Problem::Occupied(_))) {
+            return;
+        }
         let warning = warning_for(node, verdict);
         if warning != self.warning {
             self.warning = warning;

@@ -64,9 +64,9 @@ impl StalledLeader {
         if discriminant(&first) == discriminant(&second) { Some(second) } else { None }
     }
 
-    /// Returns the stall of this node, if it leads in `term`.
+    /// Returns the holdup of this node, if it leads in `term`.
     fn stall(&self, term: u64) -> Option<Stall> {
-        self.node.stalls.current().filter(|_| self.node.consensus.still_leads(term))
+        self.node.stalls.holdup().filter(|_| self.node.consensus.still_leads(term))
     }
 
     async fn reason(&self, term: u64) -> Option<Reason> {
@@ -105,7 +105,7 @@ impl StalledLeader {
     /// Falls silent until a later term begins. If none does in time, this node goes on leading.
     async fn give_way(&mut self, term: u64, stall: Stall, voter_wait: Duration) {
         let NodeContext { consensus, stalls, metrics, driver, settings, .. } = &self.node;
-        tracing::warn!(term, "this leader has stalled, and gives way: {stall}");
+        tracing::warn!(term, "this leader gives way: {stall}");
         if self.gave_way_in.replace(term) != Some(term) {
             metrics.gave_way.inc();
         }

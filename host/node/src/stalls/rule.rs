@@ -15,6 +15,9 @@ pub(super) const ROUND: Duration = Duration::from_millis(250);
 const PATIENCE_MIN: Duration = Duration::from_secs(6);
 /// A part for which no command waits gets this many times the patience. A node also remembers its waits for that long.
 const LONG_PATIENCE_FACTOR: u32 = 5;
+/// An [activity](super::Activity) gets this many times the patience. A compilation shows no progress until it ends, and
+/// a leader writes its whole snapshot to a file before it sends the first chunk.
+const ACTIVITY_FACTOR: u32 = 10;
 /// A leader waits this many times the patience for voters that do not answer.
 const SILENCE_FACTOR: u32 = 3;
 
@@ -32,7 +35,7 @@ pub(super) fn short_wait(timing: &Timing) -> Duration {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stall {
     /// The cause. Later parts may wait for it.
-    part: Part,
+    pub(super) part: Part,
     /// The time for which commands have waited, at this part or at a later one.
     commands_waited: Duration,
     /// The time after which this wait has become a stall.
@@ -64,7 +67,7 @@ impl Stall {
 
     /// Returns false if this follower only waits for its leader.
     pub(super) fn is_own_fault(&self) -> bool {
-        self.part != Part::CatchUp
+        !self.part.waits_for_leader()
     }
 }
 
@@ -106,7 +109,7 @@ impl Waits {
             self.waits.insert(waiting.part, Wait { waiting, waited });
         }
         // A follower that gets no entries is not slow. Its wait must not excuse the leader that fails to send them.
-        let own = self.waits.values().filter(|wait| wait.waiting.part != Part::CatchUp);
+        let own = self.waits.values().filter(|wait| !wait.waiting.part.waits_for_leader());
         self.recent.push_back(own.map(|wait| wait.waited).max().unwrap_or_default());
         if ROUND * self.recent.len() as u32 > self.long_patience() {
             self.recent.pop_front();
@@ -119,27 +122,44 @@ impl Waits {
 
     /// Returns the time for which commands have waited at a part that has not moved.
     pub(super) fn of_commands(&self) -> Duration {
-        let holding_up = self.waits.values().filter(|wait| wait.waiting.holds_up_commands);
-        holding_up.map(|wait| wait.waited).max().unwrap_or_default()
+        commands_wait(self.waits.values())
     }
 
     pub(super) fn longest_recent(&self) -> Duration {
         self.recent.iter().copied().max().unwrap_or_default()
     }
 
+    /// Returns the stall that the node reports. An activity is none until it has had its time.
     pub(super) fn stall(&self) -> Option<Stall> {
-        let commands_waited = self.of_commands();
+        let limit = self.patience * ACTIVITY_FACTOR;
+        let counts = |wait: &&Wait| !wait.waiting.part.is_activity() || wait.waited >= limit;
+        let stall = self.stall_among(self.waits.values().filter(counts))?;
+        Some(if stall.part.is_activity() { Stall { limit, ..stall } } else { stall })
+    }
+
+    /// Works like [`Self::stall`], but gives an activity no extra time.
+    pub(super) fn holdup(&self) -> Option<Stall> {
+        self.stall_among(self.waits.values())
+    }
+
+    fn stall_among<'a>(&self, mut waits: impl Iterator<Item = &'a Wait> + Clone) -> Option<Stall> {
+        let commands_waited = commands_wait(waits.clone());
         let limit =
             if commands_waited >= self.patience { self.patience } else { self.long_patience() };
         // The waits of one stall begin in the same round, or in neighbouring ones.
         let is_cause = |wait: &&Wait| wait.waited + 2 * ROUND >= limit;
-        let longest = self.waits.values().map(|wait| wait.waited).max()?;
+        let longest = waits.clone().map(|wait| wait.waited).max()?;
         if longest < limit {
             return None;
         }
-        let cause = self.waits.values().find(is_cause)?;
+        let cause = waits.find(is_cause)?;
         Some(Stall { part: cause.waiting.part, commands_waited, limit })
     }
+}
+
+fn commands_wait<'a>(waits: impl Iterator<Item = &'a Wait>) -> Duration {
+    let holding_up = waits.filter(|wait| wait.waiting.holds_up_commands);
+    holding_up.map(|wait| wait.waited).max().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -174,6 +194,26 @@ mod tests {
         pass(&mut waits, 2, &[stuck(Part::Log, false)]);
         assert_eq!(waits.stall().unwrap().to_string(), "no write to raft.redb has ended for 30 s");
         assert!(!waits.stall().unwrap().holds_up_commands());
+    }
+
+    #[test]
+    fn activity_is_a_holdup_long_before_it_is_a_stall() {
+        for part in [Part::Compilation, Part::Snapshot] {
+            let mut waits = Waits::new(PATIENCE);
+            pass(&mut waits, 59, &[stuck(part, true)]);
+            assert!(waits.stall().is_none());
+            assert!(waits.holdup().unwrap().holds_up_commands());
+            pass(&mut waits, 2, &[stuck(part, true)]);
+            assert_eq!(waits.stall().unwrap().to_string(), format!("{part} for 60 s"));
+            assert!(waits.stall().unwrap().holds_up_commands());
+        }
+    }
+
+    #[test]
+    fn activity_hides_no_stall_of_another_part() {
+        let mut waits = Waits::new(PATIENCE);
+        pass(&mut waits, 7, &[stuck(Part::Compilation, true), stuck(Part::Gateway, true)]);
+        assert_eq!(waits.stall().unwrap().part, Part::Gateway);
     }
 
     #[test]

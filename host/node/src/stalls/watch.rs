@@ -1,13 +1,13 @@
 //! The task that measures how long work waits at each part of this node, and keeps an ill node out of elections.
 //!
-//! A node is *ill* while it is stalled, and for some time after it has given way.
+//! A node is *ill* during a holdup, and for some time after it has given way.
 
 use std::time::Duration;
 
 use quorate_gateway::GatewayHandle;
 use quorate_raft::network::giving_way::Fitness;
 
-use super::parts::waiting_parts;
+use super::parts::{Activity, waiting_parts};
 use super::rule::{ROUND, Waits, patience, short_wait};
 use crate::context::NodeContext;
 
@@ -21,11 +21,14 @@ pub(crate) async fn watch_progress(node: NodeContext, gateway: GatewayHandle) {
     let timing = &node.settings.timing;
     let mut waits = Waits::new(patience(timing));
     let mut without_leader = Duration::ZERO;
+    let mut last_activity = None;
     while node.failure.get().is_none() {
         waits.add_round(&waiting_parts(&node, gateway.progress()));
         let stall = waits.stall();
         *stalls.current.lock() = stall;
-        let is_ill = stall.is_some_and(|stall| stall.is_own_fault())
+        let holdup = waits.holdup();
+        *stalls.holdup.lock() = holdup;
+        let is_ill = holdup.is_some_and(|holdup| holdup.is_own_fault())
             || stalls.gave_way(driver.now()).is_some();
         let longest_wait = waits.longest_recent();
         let can_elect = is_quick(&node, longest_wait) && reaches_majority_without_leader(&node);
@@ -36,6 +39,13 @@ pub(crate) async fn watch_progress(node: NodeContext, gateway: GatewayHandle) {
         let is_needed = without_leader >= HEAD_START_OF_OTHERS * timing.election_max;
         consensus.set_campaigning(!is_ill || is_needed);
 
+        let activity = super::activity(&node);
+        if let Some(begun) = activity.filter(|_| activity != last_activity) {
+            tracing::info!("{begun}");
+        }
+        last_activity = activity;
+        metrics.compiling.set((activity == Some(Activity::Compiling)).into());
+        metrics.receiving_snapshot.set((activity == Some(Activity::ReceivingSnapshot)).into());
         metrics.stalled.set(stall.is_some().into());
         let is_leader = leader == Some(node.id());
         let commands_waited = if is_leader { waits.of_commands() } else { Duration::ZERO };

@@ -70,7 +70,7 @@ pub(crate) async fn open_files(
     let loader = Loader::new(driver.clone(), state.clone(), Arc::clone(modules));
     let applier = Applier {
         state: state.clone(),
-        modules: Arc::clone(modules),
+        modules: apply_status.activities().recording(Arc::clone(modules)),
         skips: skips.clone(),
         apply_status: Arc::clone(apply_status),
         metrics: Arc::clone(metrics),

@@ -15,7 +15,7 @@ use quorate_raft::membership::SavedMembership;
 use tokio::sync::watch;
 
 use crate::context::{NO_CLUSTER, NodeContext};
-use crate::health::{self, Problem};
+use crate::health;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval while the node joins. It is short, because clients wait for the first list.
@@ -111,7 +111,7 @@ fn may_have_missed_changes(node: &NodeContext) -> Result<bool, Fault> {
 
 /// Waits until this node has applied all that its leader has committed.
 ///
-/// Gives up after two election timeouts in which the node has no leader, or has one but makes no progress. The node
+/// Gives up after two election timeouts in which the node has no leader, or has one but applies nothing. The node
 /// then uses the list that it has. That list may be old, but without one, operators could not connect in an emergency.
 async fn catch_up_if_possible(node: &NodeContext) {
     let leader_wait = 2 * node.settings.timing.election_max;
@@ -121,9 +121,8 @@ async fn catch_up_if_possible(node: &NodeContext) {
             break;
         }
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
-        let verdict = health::verdict(node);
         let is_catching_up =
-            verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Stalled(_)));
+            health::verdict(node).leader.is_some() && node.stalls.holdup().is_none();
         if is_catching_up {
             deadline = node.driver.now() + leader_wait;
         }

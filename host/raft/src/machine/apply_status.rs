@@ -15,6 +15,7 @@ use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
 use tokio::sync::{Notify, watch};
 
+use super::activities::Activities;
 use super::changed_keys::{ChangedKeys, Interest};
 use super::consistency_checks::{ConsistencyChecks, Digest};
 use super::known_splits::KnownSplits;
@@ -38,6 +39,7 @@ pub struct ApplyStatus {
     splits: watch::Sender<KnownSplits>,
     consistency_checks: ConsistencyChecks,
     time: ClusterTime,
+    activities: Activities,
     /// See [`ApplyStatus::changed_keys`].
     changed_keys: [ChangedKeys; 3],
     /// See [`ApplyStatus::first_module_refused`].
@@ -68,6 +70,7 @@ impl Default for ApplyStatus {
             splits: watch::Sender::new(KnownSplits::default()),
             consistency_checks: ConsistencyChecks::default(),
             time: ClusterTime::default(),
+            activities: Activities::default(),
             changed_keys: [Interest::Answers, Interest::Answers, Interest::Data]
                 .map(ChangedKeys::new),
             first_module_refusal: Mutex::default(),
@@ -96,6 +99,10 @@ impl ApplyStatus {
 
     pub fn time(&self) -> &ClusterTime {
         &self.time
+    }
+
+    pub fn activities(&self) -> &Activities {
+        &self.activities
     }
 
     /// Returns true if the cluster is one of several partitions of a service.
@@ -205,6 +212,7 @@ impl ApplyStatus {
 
     /// Records the last applied entry. Call [`ApplyStatus::add_hash`] for it first.
     pub fn set_applied(&self, index: u64) {
+        self.activities.note_applied();
         self.applied.send_replace(index);
     }
 

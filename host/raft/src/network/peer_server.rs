@@ -516,6 +516,7 @@ impl PeerService {
         if transfers.has_installed(&begin) {
             return Ok(SnapshotAnswer::Vote(begin.vote).encode());
         }
+        self.deps.apply_status.activities().note_snapshot_offer();
         if let Some(receiving) = &transfers.receiving
             && receiving.id == begin.id
         {
@@ -558,6 +559,7 @@ impl PeerService {
         }
         transfer.bytes = received;
         self.note_piece();
+        self.deps.apply_status.activities().note_snapshot_step();
         Ok(SnapshotAnswer::Next(transfer.receiver.next_chunk()).encode())
     }
 
@@ -600,9 +602,11 @@ impl PeerService {
             return Err(refused("this snapshot is not being received"));
         };
         let bytes = transfer.bytes;
-        let received = transfer.receiver.finish().await.map_err(refused)?;
+        let activities = self.deps.apply_status.activities().clone();
+        let modules = activities.recording(Arc::clone(&self.deps.modules));
+        let building = transfer.receiver.finish_reporting(move || activities.note_snapshot_step());
+        let received = building.await.map_err(refused)?;
         let view = received.view();
-        let modules = Arc::clone(&self.deps.modules);
         let loading = move || query::load_active_module(&*view, &*modules);
         let loaded = self.deps.driver.blocking(loading).await;
         loaded.map_err(refused)?;

@@ -173,13 +173,24 @@ impl SnapshotReceiver {
     /// # Errors
     /// See [`ReceiveError`]. All received data is removed then.
     pub async fn finish(self) -> Result<ReceivedSnapshot, ReceiveError> {
+        self.finish_reporting(|| ()).await
+    }
+
+    /// Works like [`SnapshotReceiver::finish`], and calls `on_record` for each record, to show that it moves.
+    ///
+    /// # Errors
+    /// The same as [`SnapshotReceiver::finish`].
+    pub async fn finish_reporting(
+        self,
+        on_record: impl Fn() + Send + 'static,
+    ) -> Result<ReceivedSnapshot, ReceiveError> {
         let driver = self.shared.driver.clone();
-        let received = driver.blocking(move || self.build()).await?;
+        let received = driver.blocking(move || self.build(&on_record)).await?;
         driver.before_sync().await;
         Ok(received)
     }
 
-    fn build(mut self) -> Result<ReceivedSnapshot, ReceiveError> {
+    fn build(mut self, on_record: &dyn Fn()) -> Result<ReceivedSnapshot, ReceiveError> {
         let Some(file) = self.file.take() else {
             return Err(disk_failed("a chunk was not written").into());
         };
@@ -208,7 +219,7 @@ impl SnapshotReceiver {
                     None
                 }
             });
-            writer.write_all(records.fuse())?;
+            writer.write_all(records.fuse().inspect(|_| on_record()))?;
             match refused {
                 Some(_) => Err(StateFileError::Damaged("refused".to_owned())),
                 None => Ok(()),

@@ -157,6 +157,34 @@ fn stall_is_named_once_beside_any_other_problem() {
 }
 
 #[test]
+fn activity_is_named_once_beside_any_other_problem() {
+    let problems_with = |role, problem: &str| {
+        let report = judge_after(|[_, second, _]| {
+            second.role = role;
+            second.health = Some(Health { problem: Some(problem.to_owned()), ..Health::default() });
+            second.activity = Some("compiling".to_owned());
+        });
+        report.problems
+    };
+    assert_eq!(problems_with(Role::Follower, "compiling"), ["node 2: compiling"]);
+    assert_eq!(
+        problems_with(Role::Stopped, "starting"),
+        ["node 2 is starting or stopping", "node 2: compiling"]
+    );
+}
+
+#[test]
+fn node_with_a_lost_file_is_not_called_stopping() {
+    let lost = || Some("do not stop the node".to_owned());
+    let report = judge_after(|[_, second, _]| {
+        second.role = Role::Stopped;
+        second.health = Some(Health { problem: lost(), ..Health::default() });
+        second.disk = lost();
+    });
+    assert_eq!(report.problems, ["node 2: do not stop the node"]);
+}
+
+#[test]
 fn failed_check_of_readiness_is_a_problem_and_so_is_silence() {
     let report = judge_after(|[_, second, _]| second.disk = Some("the disk is full".to_owned()));
     let problems = |readiness| readiness::new_problems(&report.nodes[1], readiness);

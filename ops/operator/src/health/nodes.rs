@@ -79,8 +79,10 @@ impl NodeReport {
 fn node_problems(status: &Status) -> Vec<String> {
     let id = status.node_id;
     let health = status.health.as_ref();
-    // The other checks mean nothing for a node that cannot form or join a cluster.
-    if let Some(obstacle) = health.and_then(|health| health.obstacle.as_ref()) {
+    // The other checks mean nothing for a node that cannot form or join a cluster. One with an activity is joining.
+    if let Some(obstacle) = health.and_then(|health| health.obstacle.as_ref())
+        && status.activity.is_none()
+    {
         return vec![format!("node {id} is not part of a cluster: {obstacle}")];
     }
 
@@ -90,16 +92,20 @@ fn node_problems(status: &Status) -> Vec<String> {
     let own_problem =
         health.filter(|health| health.problem != busy).and_then(|health| health.problem.as_ref());
     let check = status.consistency_check.as_ref();
-    if status.role == Role::Stopped {
+    // A node with a lost file has left Raft, but must not be stopped. It repeats that problem as its disk warning.
+    let has_lost_file = own_problem.is_some() && own_problem == status.disk.as_ref();
+    if status.role == Role::Stopped && !has_lost_file {
         problems.push(format!("node {id} is starting or stopping"));
     } else if let Some(problem) = own_problem {
         problems.push(format!("node {id}: {problem}"));
     } else if check.is_some_and(|check| check.outcome != ConsistencyOutcome::Agrees) {
         problems.push(format!("node {id}: the data of the nodes differs"));
     }
-    // A stall may be the cause of the node's own problem, such as a lost majority.
-    if let Some(stall) = status.stall.as_ref().filter(|stall| Some(*stall) != own_problem) {
-        problems.push(format!("node {id}: {stall}"));
+    // A stall or an activity may be the cause of the node's own problem, such as a lost majority.
+    for cause in [&status.stall, &status.activity].into_iter().flatten() {
+        if Some(cause) != own_problem {
+            problems.push(format!("node {id}: {cause}"));
+        }
     }
     if status.module.is_none() {
         problems.push(format!("node {id} has no active module"));
