@@ -190,11 +190,19 @@ pub(crate) fn converted_bytes(
         }
         Err(Trap::NoSuchExport) => Err(ConversionError::NotOffered),
         // Only a migration may ask for another step.
-        Ok(ModuleReturn::NextStep(_)) => {
-            Err(ConversionError::Refused(Trap::BadOutcome.slug().to_owned()))
-        }
-        Err(trap) => Err(ConversionError::Refused(trap.slug().to_owned())),
+        Ok(ModuleReturn::NextStep(_)) => Err(trapped(Trap::BadOutcome)),
+        Err(trap) => Err(trapped(trap)),
     }
+}
+
+fn trapped(trap: Trap) -> ConversionError {
+    let slug = trap.slug();
+    ConversionError::Refused(match trap {
+        Trap::Deadline | Trap::OutOfFuel | Trap::AllocFailed | Trap::ResponseLimit => {
+            format!("the JSON is too large to convert ({slug}); divide it among several calls")
+        }
+        _ => format!("the module has trapped while converting the JSON ({slug})"),
+    })
 }
 
 /// Returns the payload itself if it is a response or an answer, and is valid JSON. Call this only for a module with the
@@ -218,5 +226,17 @@ pub(crate) fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, 
         // All chunks of the code are stored.
         Some(record) if record.present == record.total => Ok(module),
         _ => Err(forgotten),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conversion_that_takes_too_long_names_the_cause_and_the_remedy() {
+        let reason = "the JSON is too large to convert (deadline); divide it among several calls";
+        let expected = ConversionError::Refused(reason.to_owned());
+        assert_eq!(converted_bytes(Err(Trap::Deadline)), Err(expected));
     }
 }
