@@ -114,7 +114,7 @@ async fn assert_each_call_runs_once(kind: &str, batch: impl Fn(u8) -> Batch) {
     let followers: Vec<_> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
 
     // These answers are larger than expected: first for all nodes, and then only for the follower. How many of them wait
-    // depends on how quickly the calls reach the leader. `tests/nodes/forwarded_calls.rs` tests its limit.
+    // depends on how soon the nodes learn their size.
     read_batch_late(&cluster, followers[0], batch(1)).await;
     read_batch_late(&cluster, followers[1], batch(2)).await;
 

@@ -24,7 +24,7 @@ use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::stored_modules::hash_of;
 use quorate_deployment::ModuleManager;
-use quorate_protocol::v2::{ClientMessage, KeyLifetime, Outcome, ServerMessage};
+use quorate_protocol::v2::{ClientMessage, Consistency, KeyLifetime, Outcome, ServerMessage};
 use quorate_tests::tally::{
     CANNOT_DECODE_X, ONE_COUNT, ONE_COUNT_BUT_X_TRAPS, PANICS, TRAPS_AT_SESSION_END, Tally, counted,
 };
@@ -223,6 +223,17 @@ async fn dry_run_compares_the_answers_to_recent_queries() {
     let same = with_other_hash(Tally::new(1, 1));
     let replay = dry_run(&manager, &same).await.replay.unwrap();
     assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_compares_the_queries_that_a_follower_has_run() {
+    let (cluster, _client) = start(&[], &Arc::default()).await;
+    let mut reader = cluster.hosts[&cluster.follower(cluster.leader().await)].connect().await;
+    let consistency = Consistency::Stale;
+    reader.send(ClientMessage::Query { correlation: 1, consistency, payload: b"a".to_vec() }).await;
+    assert!(matches!(reader.answer().await, (1, Outcome::Success { .. })));
+    let replay = dry_run(&at_leader(&cluster).await, &Tally::new(6, 1)).await.replay.unwrap();
+    assert_eq!((replay.queries, replay.differing), (1, 1), "{replay:?}");
 }
 
 #[tokio::test(start_paused = true)]

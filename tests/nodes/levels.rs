@@ -21,7 +21,7 @@ const OLD_LEVEL: u32 = 10;
 const LONG: Duration = Duration::from_secs(10);
 
 /// Returns a cluster that node 1 leads, with data of this level. Each node takes the others for older releases.
-async fn cluster_at(core: u32) -> Cluster {
+pub(crate) async fn cluster_at(core: u32) -> Cluster {
     let mut cluster = Cluster::new(|_, _| ());
     for node in 1..=NODES {
         cluster.network.claim_level(node, core);

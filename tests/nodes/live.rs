@@ -55,6 +55,7 @@ pub(crate) async fn start(for_users: bool) -> Cluster {
         setup.environment.genesis = Arc::new(Genesis::new(limits(), till(for_users)));
         setup.settings.log_keep_bytes = 1;
         setup.settings.tuning.log_entries_kept_min = 32;
+        setup.settings.tuning.live_query_bytes = 64 << 20;
     })
     .await
 }

@@ -67,6 +67,14 @@ struct Waiting {
 impl CallConnection {
     /// Also returns the reader of the answers, which the caller must run as a task.
     pub fn new(connection: NodeConnection) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        Self::observed(connection, |_| {})
+    }
+
+    /// Like [`Self::new`], but the reader first shows each frame to `on_frame`.
+    pub fn observed(
+        connection: NodeConnection,
+        on_frame: impl FnMut(&[u8]) + Send + 'static,
+    ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let NodeConnection { outgoing, incoming } = connection;
         let waiting = Arc::new(SharedWaiting(Mutex::new(Some(Waiting::default()))));
         let (_keeps_reader, dropped) = oneshot::channel();
@@ -74,7 +82,7 @@ impl CallConnection {
         let reader = async move {
             tokio::select! {
                 biased;
-                () = for_reader.pass_on_answers(incoming) => {}
+                () = for_reader.pass_on_answers(incoming, on_frame) => {}
                 _ = dropped => {}
             }
         };
@@ -236,10 +244,15 @@ impl SharedWaiting {
     }
 
     /// Passes each answer to the request that waits for it, until the connection ends.
-    async fn pass_on_answers(&self, mut incoming: mpsc::Receiver<Vec<u8>>) {
+    async fn pass_on_answers(
+        &self,
+        mut incoming: mpsc::Receiver<Vec<u8>>,
+        mut on_frame: impl FnMut(&[u8]),
+    ) {
         let mut frames = Vec::new();
         while incoming.recv_many(&mut frames, FRAMES_AT_ONCE).await > 0 {
             for frame in frames.drain(..) {
+                on_frame(&frame);
                 let message = (!frame.is_empty()).then(|| ServerMessage::decode(&frame));
                 if let Some(waiting) = self.lock().as_mut() {
                     waiting.frames_received += 1;

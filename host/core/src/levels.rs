@@ -42,6 +42,7 @@
 //! | | a repeat is recognised in any spelling; see [`REPEATS_BY_MEANING`] |
 //! | | the silence of a session counts across changes of the leader; see [`SILENT_SESSIONS`] |
 //! | | a conversion waits until the leader has run the invariants; see [`VERIFICATION`] |
+//! | | a leader tells its read index and its time in one call; see [`TIMED_READS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -175,6 +176,9 @@ pub const SILENT_SESSIONS: u32 = 12;
 
 /// Level that adds the operation `ActivateVerified`, and the phase `Verifying` of a migration.
 pub const VERIFICATION: u32 = 12;
+
+/// Level from which all members know the call that returns the read index together with the time.
+pub const TIMED_READS: u32 = 12;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 12;

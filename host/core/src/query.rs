@@ -251,8 +251,35 @@ impl OutboxRequest {
     /// Returns the time in milliseconds, as in the messages to clients.
     #[must_use]
     pub fn created_ms(&self) -> i64 {
-        i64::try_from(self.created_us / 1000).unwrap_or(i64::MAX)
+        to_ms(self.created_us)
     }
+}
+
+impl OutboxEntry {
+    /// Like [`OutboxRequest::created_ms`].
+    #[must_use]
+    pub fn created_ms(&self) -> i64 {
+        to_ms(self.created_us)
+    }
+}
+
+fn to_ms(time_us: u64) -> i64 {
+    i64::try_from(time_us / 1000).unwrap_or(i64::MAX)
+}
+
+/// Returns a request in a session's outbox, without its payload.
+pub fn outbox_entry(
+    state: &dyn StateView,
+    session: SessionId,
+    id: RequestId,
+) -> Result<Option<OutboxEntry>, Fault> {
+    read(state, &keys::outbox(session, id))
+}
+
+/// Returns the payload of an `entry` that `state` has.
+pub fn outbox_payload(state: &dyn StateView, entry: &OutboxEntry) -> Result<Value, Fault> {
+    let payload = state.get(&keys::payload(entry.payload))?;
+    payload.ok_or_else(|| Fault::new(format!("the payload of a request is missing: {entry:?}")))
 }
 
 /// Lists at most `count` requests in a session's outbox, from `first` on. Stops after `bytes_max`
@@ -269,10 +296,8 @@ pub fn outbox(
     let mut id = first;
     while requests.len() < count && bytes < bytes_max {
         // The ids in an outbox have no gaps, so the first missing one ends the list.
-        let Some(entry) = read::<OutboxEntry>(state, &keys::outbox(session, id))? else { break };
-        let Some(payload) = state.get(&keys::payload(entry.payload))? else {
-            return Err(Fault::new(format!("the payload of request {id} of {session} is missing")));
-        };
+        let Some(entry) = outbox_entry(state, session, id)? else { break };
+        let payload = outbox_payload(state, &entry)?;
         bytes += payload.len();
         requests.push(OutboxRequest { id, created_us: entry.created_us, payload });
         id = RequestId(id.0 + 1);

@@ -329,7 +329,7 @@ pub struct OutboxEntry {
 }
 
 /// Names the payload of a request. Requests to several sessions share one payload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PayloadId {
     /// Operation that sent the request.
     pub operation: OperationId,

@@ -12,6 +12,7 @@
 
 pub mod answers;
 mod future_events;
+mod recent_queries;
 mod replay;
 mod replay_comparison;
 mod trial_migration;
@@ -96,10 +97,11 @@ impl ModuleManager {
             limits,
             check_time: Some(check_time),
         };
+        let recent_queries = self.recent_queries().await;
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
             let compiled = CompiledCandidate::new(&deps, &candidate, Arc::new(watcher)).await?;
-            let mut data = compiled.fill_report(&mut report, check_time).await?;
+            let mut data = compiled.fill_report(&mut report, check_time, &recent_queries).await?;
             if let Some(migration) = &mut report.migration {
                 migration.pause = data.verification.add_to(migration.pause, &terms);
             }
@@ -181,6 +183,7 @@ impl CompiledCandidate<'_> {
         &self,
         report: &mut DryRunReport,
         check_time: Duration,
+        recent_queries: &[Vec<u8>],
     ) -> Result<DataVerdict, Error> {
         let latest_end = self.deps.driver.now() + DRY_RUN_TIME_MAX;
         let view = self.deps.state.view();
@@ -225,7 +228,8 @@ impl CompiledCandidate<'_> {
         // Repeat recent commands and queries, unless the replay has *diverged*: the active module has not arrived at
         // the same state as when the entries first ran. It is then not deterministic, so a difference proves nothing.
         if replay.diverged_at.is_none() {
-            self.repeat_on_newest_state(migrated.comparison, deadline, replay).await?;
+            self.repeat_on_newest_state(migrated.comparison, recent_queries, deadline, replay)
+                .await?;
         }
         Ok(verdict)
     }

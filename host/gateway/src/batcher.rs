@@ -25,11 +25,10 @@ use quorate_layout::place::ExpectedPlace;
 use quorate_protocol::{Nonce, SessionId, SessionSecret};
 use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_runtime::drive::Instant;
-use tokio::sync::OwnedSemaphorePermit;
 
+use super::answer_budget::AnswerSizes;
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
-use super::forwarded_calls::HeldRoom;
 use super::handle::{CloseReply, ProposalReply};
 use super::monitor::{CallOrigin, FunctionId, RequestName};
 use super::source::Source;
@@ -37,7 +36,7 @@ use super::turns::{Cost, Forecast, Turns, WHOLE, share};
 
 /// Maximum number of entries *in flight*: proposed, but not applied yet. Further commands wait.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
-/// An entry is full with this many operations, or bytes of them.
+/// An entry is full with this many operations, or bytes of them or of their expected responses.
 const ENTRY_OPERATIONS_MAX: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// An entry is *large* with this many operations, or bytes of them. It is then worth proposing although earlier entries
@@ -60,7 +59,6 @@ pub(super) struct QueuedOperation {
     /// The function by which the operation's fuel is predicted. `None` if it needs no prediction.
     pub(super) function: Option<FunctionId>,
     pub(super) origin: CallOrigin,
-    pub(super) room: HeldRoom,
 }
 
 impl QueuedOperation {
@@ -68,12 +66,7 @@ impl QueuedOperation {
     pub(super) fn internal(operation: Operation, requester: Requester, now: Instant) -> Self {
         let request = RequestName::of_timer(&operation);
         let origin = CallOrigin { asker: None, request, arrived_at: now };
-        Self { operation, requester, function: None, origin, room: None }
-    }
-
-    /// Returns true for a call of the HTTP API.
-    pub(super) fn is_forwarded(&self) -> bool {
-        matches!(self.origin.request, Some(RequestName::Http(_)))
+        Self { operation, requester, function: None, origin }
     }
 }
 
@@ -157,8 +150,9 @@ pub(super) struct EntryRules<'a> {
     pub(super) refuses_growth: bool,
     /// Says whether an operation is a paused command. `None` if that is not known yet, so that the operation must wait.
     pub(super) is_paused: &'a dyn Fn(&Operation) -> Option<bool>,
-    /// Says whether a connection has room for the response of a function. Otherwise its command must wait.
-    pub(super) has_room: &'a dyn Fn(ConnectionId, Option<FunctionId>) -> bool,
+    pub(super) response_sizes: &'a AnswerSizes,
+    /// Says whether a connection has room for a response of this size. Otherwise its command must wait.
+    pub(super) has_room: &'a dyn Fn(ConnectionId, usize) -> bool,
 }
 
 /// The operations of one entry, with the requester and the origin of each.
@@ -175,8 +169,6 @@ pub(super) struct Batch {
 pub(super) struct EntryLoad {
     operations: usize,
     calls: Vec<ExpectedCall>,
-    /// The room that the forwarded calls hold until the entry has completed.
-    room: Vec<OwnedSemaphorePermit>,
     /// The entry may change the module, or pause or resume a function. Nothing is proposed behind such an entry, because
     /// the leader could not tell which commands are paused, or what they cost.
     pub(super) changes_functions: bool,
@@ -252,14 +244,6 @@ impl Batcher {
         self.turns.remove(is_selected)
     }
 
-    /// Removes and returns the selected operations. The internal queue is left alone.
-    pub(super) fn remove_operations(
-        &mut self,
-        is_selected: impl FnMut(&mut QueuedOperation) -> bool,
-    ) -> Vec<QueuedOperation> {
-        self.turns.remove_items(is_selected)
-    }
-
     /// Drops all queued operations, and returns their requesters.
     pub(super) fn clear(&mut self) -> Vec<Requester> {
         self.forget_costs();
@@ -329,9 +313,9 @@ impl Batcher {
         let is_resting = self.rest_until.is_some_and(|until| rules.now < until);
         let share_min = if self.is_serial { WHOLE } else { share(1, ENTRY_OPERATIONS_MAX as u64) };
         let taken = self.turns.take(|source, queued| {
+            let response_bytes = queued.function.map_or(0, |id| rules.response_sizes.expected(id));
             if let Requester::Command { connection, .. } = queued.requester
-                // The node that forwards a call has already found room for its response.
-                && !(rules.has_room)(connection, queued.function.filter(|_| !queued.is_forwarded()))
+                && !(rules.has_room)(connection, response_bytes)
             {
                 return None;
             }
@@ -345,7 +329,8 @@ impl Batcher {
             if is_resting && is_exhausted && fuel > self.entry_fuel {
                 return None;
             }
-            let by_bytes = share(queued.operation.bytes_bound() as u64, ENTRY_BYTES_MAX as u64);
+            let bytes = queued.operation.bytes_bound().max(response_bytes);
+            let by_bytes = share(bytes as u64, ENTRY_BYTES_MAX as u64);
             Some(Cost::Share(share(fuel, self.entry_fuel).max(by_bytes).max(share_min)))
         });
         for (source, queued) in taken {
@@ -411,7 +396,6 @@ impl Batch {
             );
         }
         self.load.operations += 1;
-        self.load.room.extend(queued.room);
         self.load.changes_functions |= changes_functions(&queued.operation);
         self.operations.push(queued.operation);
         self.requesters.push(queued.requester);

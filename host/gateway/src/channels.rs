@@ -9,12 +9,14 @@
 //!
 //! This file has the gateway's side. The side that opens channels is `host/http/src/link/carriers.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
-use crate::client_socket::{Caller, ClientSocketEvent, ConnectionId};
-use crate::negotiation::offer_channels;
+use crate::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
+use crate::negotiation::{CHANNELS_ACCEPTED, offer_channels};
 
 /// Maximum number of open channels of one carrier.
 pub const CHANNELS_MAX: usize = 64;
@@ -52,9 +54,29 @@ impl<'a> ChannelFrame<'a> {
     }
 }
 
-/// Something that the ZeroMQ listener, which owns the sockets, must do with one of them.
+/// Adds channels to the sending side of the node's sockets.
+#[derive(Debug)]
+pub(crate) struct ChannelSocket(pub(crate) Arc<dyn ClientSocket>);
+
+impl ClientSocket for ChannelSocket {
+    fn send(&self, id: ConnectionId, frame: Bytes) {
+        let ConnectionId::Channel { socket, channel } = id else { return self.0.send(id, frame) };
+        let frame = ChannelFrame::Data(channel, &frame).encode();
+        self.0.send(ConnectionId::Socket(socket), frame.into());
+    }
+
+    fn close(&self, id: ConnectionId) {
+        let ConnectionId::Channel { socket, channel } = id else { return self.0.close(id) };
+        self.0.send(ConnectionId::Socket(socket), ChannelFrame::Close(channel).encode().into());
+    }
+
+    fn shut_down(&self) -> BoxFuture<'_, ()> {
+        self.0.shut_down()
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum CarrierAction {
+enum CarrierAction {
     /// Accept the socket's offer of channels.
     Accept,
     /// Close the socket, because it has sent an invalid frame.
@@ -67,8 +89,8 @@ pub(crate) struct Demultiplexer {
     /// Sockets that may become carriers with their first message.
     candidates: BTreeMap<u64, Carrier>,
     carriers: BTreeMap<u64, Carrier>,
-    /// Events for the gateway. The listener takes them.
-    pub(crate) events: Vec<ClientSocketEvent>,
+    /// The events of connections, which the gateway takes after each [`Self::push`].
+    pub(crate) events: VecDeque<ClientSocketEvent>,
 }
 
 /// The state of a carrier. A candidate has it too, without any channels.
@@ -85,18 +107,39 @@ struct Carrier {
 }
 
 impl Demultiplexer {
+    /// Handles an event of `sockets`, and answers an offer of channels.
+    pub(crate) fn push(&mut self, event: ClientSocketEvent, sockets: &dyn ClientSocket) {
+        match event {
+            ClientSocketEvent::Connected { id: ConnectionId::Socket(socket), remote, caller } => {
+                self.connected(socket, remote, caller);
+            }
+            ClientSocketEvent::Message { id: ConnectionId::Socket(socket), frame } => {
+                let id = ConnectionId::Socket(socket);
+                match self.received(socket, frame) {
+                    Some(CarrierAction::Accept) => sockets.send(id, CHANNELS_ACCEPTED.into()),
+                    Some(CarrierAction::Close) => sockets.close(id),
+                    None => {}
+                }
+            }
+            ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) } => {
+                self.disconnected(socket);
+            }
+            in_memory => self.events.push_back(in_memory),
+        }
+    }
+
     /// Handles a new socket. The gateway first sees it as an ordinary connection, even if it is a candidate.
-    pub(crate) fn connected(&mut self, socket: u64, remote: String, caller: Option<Caller>) {
+    fn connected(&mut self, socket: u64, remote: String, caller: Option<Caller>) {
         if caller.as_ref().is_none_or(Caller::is_node) {
             let candidate =
                 Carrier { remote: remote.clone(), caller: caller.clone(), ..Carrier::default() };
             self.candidates.insert(socket, candidate);
         }
         let id = ConnectionId::Socket(socket);
-        self.events.push(ClientSocketEvent::Connected { id, remote, caller });
+        self.events.push_back(ClientSocketEvent::Connected { id, remote, caller });
     }
 
-    pub(crate) fn received(&mut self, socket: u64, frame: Bytes) -> Option<CarrierAction> {
+    fn received(&mut self, socket: u64, frame: Bytes) -> Option<CarrierAction> {
         if let Some(carrier) = self.carriers.get_mut(&socket) {
             return carrier.received(socket, &frame, &mut self.events);
         }
@@ -107,19 +150,20 @@ impl Demultiplexer {
             self.carriers.insert(socket, carrier);
             return Some(CarrierAction::Accept);
         }
-        self.events.push(ClientSocketEvent::Message { id: ConnectionId::Socket(socket), frame });
+        self.events
+            .push_back(ClientSocketEvent::Message { id: ConnectionId::Socket(socket), frame });
         None
     }
 
-    pub(crate) fn disconnected(&mut self, socket: u64) {
+    fn disconnected(&mut self, socket: u64) {
         self.candidates.remove(&socket);
         if let Some(carrier) = self.carriers.remove(&socket) {
             for channel in carrier.open {
                 let id = ConnectionId::Channel { socket, channel };
-                self.events.push(ClientSocketEvent::CarrierLost { id });
+                self.events.push_back(ClientSocketEvent::CarrierLost { id });
             }
         }
-        self.events.push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
+        self.events.push_back(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
     }
 }
 
@@ -134,7 +178,7 @@ impl Carrier {
         &mut self,
         socket: u64,
         frame: &Bytes,
-        events: &mut Vec<ClientSocketEvent>,
+        events: &mut VecDeque<ClientSocketEvent>,
     ) -> Option<CarrierAction> {
         let id = |channel| ConnectionId::Channel { socket, channel };
         let event = match ChannelFrame::decode(frame) {
@@ -142,8 +186,9 @@ impl Carrier {
                 if self.newest.is_none() {
                     // This is the carrier's first channel. So far, the gateway knows the socket as an ordinary
                     // connection. Make the gateway forget that connection, or it would close the socket as idle.
-                    events
-                        .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
+                    events.push_back(ClientSocketEvent::Disconnected {
+                        id: ConnectionId::Socket(socket),
+                    });
                 }
                 self.newest = Some(channel);
                 self.open.insert(channel);
@@ -162,7 +207,7 @@ impl Carrier {
             }
             _ => return Some(CarrierAction::Close),
         };
-        events.push(event);
+        events.push_back(event);
         None
     }
 }
@@ -203,8 +248,9 @@ mod tests {
         sockets.events.clear();
         sockets.disconnected(SOCKET);
         // Only the channel that is still open is lost. The second event is the end of the socket itself.
-        let [ClientSocketEvent::CarrierLost { id }, _socket] = &sockets.events[..] else {
-            panic!("{:?}", sockets.events);
+        let events = Vec::from(sockets.events);
+        let [ClientSocketEvent::CarrierLost { id }, _socket] = &events[..] else {
+            panic!("{events:?}");
         };
         assert_eq!(*id, ConnectionId::Channel { socket: SOCKET, channel: 1 });
     }
@@ -231,6 +277,6 @@ mod tests {
         let mut sockets = Demultiplexer::default();
         sockets.connected(SOCKET, String::new(), Some(client));
         assert_eq!(sockets.received(SOCKET, offer_channels().into()), None);
-        assert!(matches!(sockets.events[..], [_, ClientSocketEvent::Message { .. }]));
+        assert!(matches!(Vec::from(sockets.events)[..], [_, ClientSocketEvent::Message { .. }]));
     }
 }

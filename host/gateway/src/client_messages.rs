@@ -18,10 +18,12 @@ use super::batcher::Requester;
 use super::client_socket::{Caller, ConnectionId};
 use super::clients::{OVERLOADED, TOO_LARGE};
 use super::connections::CommandId;
-use super::forwarded_calls::HANDED_BACK;
 use super::keyed_commands::{KeyedCommand, KeyedSender};
+use super::links::LinkMessage;
 use super::module_queries::Asker;
-use super::query_scheduler::PendingQuery;
+use super::monitor::RequestName;
+use super::negotiation::link_nonce;
+use super::query_scheduler::{PendingQuery, Recipient};
 use super::reads::PendingRead;
 use super::session_opening::{Continuation, Creation, Opening};
 use super::source::Source;
@@ -33,6 +35,9 @@ impl Gateway {
             return;
         };
         connection.heard_at = self.deps.driver.now();
+        if let Some(message) = LinkMessage::decode(frame) {
+            return self.handle_link_message(id, message);
+        }
         let version = match quorate_protocol::peek_version(frame) {
             Ok(version) => version,
             Err(error) => return self.refuse_frame(id, &error),
@@ -69,6 +74,14 @@ impl Gateway {
         }
     }
 
+    fn handle_link_message(&mut self, id: ConnectionId, message: LinkMessage) {
+        if self.clients.handle_link_message(id, message) {
+            return self.send_waiting_requests();
+        }
+        self.count_refused(id, "not-a-node", &"a message breaks the rules of links between nodes");
+        self.close_for_protocol_error(id);
+    }
+
     fn refuse_frame(&mut self, id: ConnectionId, error: &DecodeError) {
         self.count_refused(id, "undecodable", error);
         self.close_for_protocol_error(id);
@@ -102,6 +115,11 @@ impl Gateway {
     ) {
         use ClientMessage as M;
         match message {
+            M::TopologyRequest { nonce }
+                if nonce == link_nonce() && self.clients.may_be_node(id) =>
+            {
+                self.clients.grant_window(id);
+            }
             M::TopologyRequest { nonce } => self.clients.answer_topology(id, nonce),
             M::ActFor { client } => self.act_for(id, client),
             M::CreateSession { nonce, creation_key, timeout_ms, capabilities } => {
@@ -258,7 +276,8 @@ impl Gateway {
         if let Err(refusal) = self.admit_query(id, consistency, payload.len()) {
             // A refused query has seen no log entry.
             let applied_index = 0;
-            return self.deps.respond_to_query(id, correlation, applied_index, refusal);
+            let recipient = Recipient::Connection(id, correlation);
+            return self.deps.respond_to_query(recipient, applied_index, refusal);
         }
         // If the connection is bound to a session, the query runs in it.
         let binding = self.clients.connections.get(id).and_then(|connection| connection.binding);
@@ -270,20 +289,14 @@ impl Gateway {
         };
         let function =
             self.deps.monitor.functions.newest().map(|known| known.of_query(&payload).id);
-        let mut query = PendingQuery {
-            connection: id,
-            session,
-            asker,
-            function,
-            trace,
-            correlation,
-            payload,
-            arrived_at,
-            room: None,
+        let name = match (trace, &correlation) {
+            (Some(trace), _) => Some(RequestName::Http(trace)),
+            (None, Correlation::V2(number)) => Some(RequestName::Numbered(session, *number)),
+            (None, Correlation::V1(_)) => session.map(RequestName::Session),
         };
-        if !self.clients.may_keep_query(&mut query) {
-            self.clients.refuse_query(query, HANDED_BACK);
-        } else if consistency == Consistency::Stale {
+        let recipient = Recipient::Connection(id, correlation);
+        let query = PendingQuery { recipient, session, asker, function, name, payload, arrived_at };
+        if consistency == Consistency::Stale {
             self.accept_query(query);
         } else {
             // The query first waits for a ReadIndex.
@@ -322,7 +335,7 @@ impl Gateway {
             self.reads.remove_opening(id);
         }
         if connection.pending_queries() > 0 {
-            for query in self.queries.remove(|query| query.connection == id) {
+            for query in self.queries.remove(|query| query.recipient.connection() == Some(id)) {
                 self.clients.connections.query_done(id, query.payload.len());
             }
         }

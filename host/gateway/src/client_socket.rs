@@ -13,8 +13,7 @@ use quorate_layout::names::RESERVED_PREFIX;
 use quorate_protocol::SessionId;
 use quorate_runtime::metrics::Metrics;
 
-/// Identifies a client's connection. Never reused while the process runs. Only the [`ClientSocket`] tells the
-/// kinds apart: the gateway treats them all alike.
+/// Identifies a client's connection. Never reused while the process runs. The gateway serves all kinds alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConnectionId {
     /// A connection to the client port.

@@ -10,10 +10,12 @@ use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
 use super::client_socket::{Caller, ConnectionId};
 use super::connections::{CommandId, Connections, SessionBinding};
+use super::handle::send_reply;
+use super::local_queries::LocalAnswer;
+use super::query_scheduler::{PendingQuery, Recipient};
 use super::revoked_keys::RevokedKeys;
 use super::topology::Topology;
-use super::wire::{self, Correlation};
-use super::{GatewayDeps, negotiation};
+use super::{GatewayDeps, negotiation, wire};
 
 /// Outcome of a command or query that this node has no room for.
 pub(super) const OVERLOADED: Outcome = Outcome::Overloaded { retry_after_ms: 100 };
@@ -29,7 +31,7 @@ pub(super) struct Clients {
     pub(super) connections: Connections,
     /// The leader that this node names to its clients, and whether it is this node.
     pub(super) leadership: Leadership,
-    /// The revoked keys of clients. Up to date only while this node leads.
+    /// The revoked keys of clients. A follower reads them only for its own queries.
     pub(super) revoked: RevokedKeys,
 }
 
@@ -96,6 +98,9 @@ impl Clients {
             members.get(&node.0).map(|member| member.name.clone())
         };
         if let Some(frame) = wire::encode(version.unwrap_or(Version::V2), message, name) {
+            if let Some(link) = self.link_of(id) {
+                link.count(&frame);
+            }
             self.deps.client_socket.send(id, frame.into());
         }
     }
@@ -136,6 +141,14 @@ impl Clients {
     ) {
         self.connections.refuse_from(id, command);
         self.respond(id, command, None, outcome);
+    }
+
+    /// Responds to a pending query that no thread has run. `index` is the newest log entry that it has seen.
+    pub(super) fn answer_query(&mut self, query: PendingQuery, index: u64, outcome: Outcome) {
+        if let Some(id) = query.recipient.connection() {
+            self.connections.query_done(id, query.payload.len());
+        }
+        self.deps.respond_to_query(query.recipient, index, outcome);
     }
 
     /// Rejects a request for a session. The connection stays open.
@@ -214,21 +227,22 @@ impl Clients {
 }
 
 impl GatewayDeps {
-    /// Responds to a query. `applied_index` is the newest log entry that the query has seen.
-    pub(super) fn respond_to_query(
-        &self,
-        id: ConnectionId,
-        correlation: Correlation,
-        applied_index: u64,
-        outcome: Outcome,
-    ) {
+    /// Responds to a query. `index` is the newest log entry that the query has seen.
+    pub(super) fn respond_to_query(&self, recipient: Recipient, index: u64, outcome: Outcome) {
         let slug = match &outcome {
             Outcome::Success { .. } => "answered",
             other => wire::outcome_slug(other),
         };
         self.count_request("query", slug);
-        if let Some(frame) = wire::encode_query_response(correlation, applied_index, outcome) {
-            self.client_socket.send(id, frame.into());
+        match recipient {
+            Recipient::Connection(id, correlation) => {
+                if let Some(frame) = wire::encode_query_response(correlation, index, outcome) {
+                    self.client_socket.send(id, frame.into());
+                }
+            }
+            Recipient::Local(local) => {
+                send_reply(local.reply, LocalAnswer::Outcome { index, outcome });
+            }
         }
     }
 

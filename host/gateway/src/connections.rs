@@ -13,7 +13,7 @@ use quorate_runtime::drive::Instant;
 
 use super::acting_for::ActingFor;
 use super::client_socket::{Caller, ConnectionId};
-use super::forwarded_calls::LinkRoom;
+use super::links::LinkCredit;
 
 /// A connection without a session is closed after this much silence.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -155,7 +155,12 @@ impl Connections {
         let Some(since) = now.checked_sub(IDLE_TIME_MAX) else {
             return Vec::new();
         };
-        let idle = self.iter().filter(|(_, connection)| connection.is_idle_since(since));
+        let idle = self.iter().filter(|(id, connection)| {
+            // The other channels of the carrier need this one.
+            let is_link_channel =
+                matches!(id, ConnectionId::Channel { .. }) && connection.link.is_some();
+            !is_link_channel && connection.is_idle_since(since)
+        });
         idle.map(|(id, _)| id).collect()
     }
 }
@@ -180,8 +185,8 @@ pub(super) struct Connection {
     pub(super) opening: Option<Nonce>,
     /// True while the client's request to close its session is pending.
     pub(super) is_closing: bool,
-    /// Limits the calls with large answers that a node forwards over this connection.
-    pub(super) link_room: LinkRoom,
+    /// Set once a node has made this connection a part of its link.
+    pub(super) link: Option<LinkCredit>,
     commands: PendingUsage,
     queries: PendingUsage,
     /// The first command that was refused. Version 2 keeps commands in order, so later ones are
@@ -209,7 +214,7 @@ impl Connection {
             binding: None,
             opening: None,
             is_closing: false,
-            link_room: LinkRoom::default(),
+            link: None,
             commands: PendingUsage::default(),
             queries: PendingUsage::default(),
             refused_from: None,

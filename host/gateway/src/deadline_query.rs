@@ -24,8 +24,7 @@ impl Leader<'_> {
         };
         let outcome = Outcome::Success { payload: answer.into_bytes() };
         let applied_index = self.deps.state.view().applied_index();
-        self.clients.connections.query_done(query.connection, query.payload.len());
-        self.deps.respond_to_query(query.connection, query.correlation, applied_index, outcome);
+        self.clients.answer_query(query, applied_index, outcome);
     }
 
     fn time_to_deadline(&self, session: SessionId) -> Result<Option<Duration>, Fault> {

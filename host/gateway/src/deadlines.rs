@@ -34,6 +34,7 @@ impl Gateway {
             self.deps.client_socket.close(id);
         }
         self.deps.answer_budget.tick();
+        self.queries.remove(|query| query.recipient.has_given_up());
         // A busy node may never get to the branch that does this sooner.
         self.send_waiting_requests();
         self.announce_topology();

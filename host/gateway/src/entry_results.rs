@@ -228,6 +228,14 @@ impl Leader<'_> {
         }
     }
 
+    fn learn_response_sizes(&self, load: &EntryLoad, applied: &EntryResult) {
+        for (position, function) in load.functions() {
+            if let OperationResult::Responded { response, .. } = &applied.results[position] {
+                self.deps.answer_budget.sizes().learn(function, response.bytes() as usize);
+            }
+        }
+    }
+
     /// Follows a deployment, a pause or a resume.
     fn reload_functions(&mut self) -> Result<(), Fault> {
         let view = self.deps.state.view();

@@ -9,6 +9,7 @@ use quorate_protocol::SessionId;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::client_socket::ConnectionId;
+use super::local_queries::QueuedLocalQuery;
 
 /// Talks to a running gateway. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -17,6 +18,8 @@ pub struct GatewayHandle {
     pub(super) is_serving: watch::Receiver<bool>,
     pub(super) progress: watch::Receiver<GatewayProgress>,
     pub(super) requests: mpsc::Sender<AdminRequest>,
+    /// Needs no bound, because the HTTP API limits its running calls.
+    pub(super) local_queries: mpsc::UnboundedSender<QueuedLocalQuery>,
 }
 
 /// Counters that show whether the gateway and the work that it waits for move. The gateway updates them at each tick.
@@ -36,6 +39,7 @@ pub struct GatewayProgress {
 pub struct AdminRequests {
     pub(super) stopped: watch::Receiver<bool>,
     pub(super) requests: mpsc::Receiver<AdminRequest>,
+    pub(super) local_queries: mpsc::UnboundedReceiver<QueuedLocalQuery>,
 }
 
 pub(super) enum AdminRequest {
@@ -184,6 +188,10 @@ impl GatewayHandle {
     /// Returns true if this node leads and serves clients.
     pub fn is_serving(&self) -> bool {
         *self.is_serving.borrow()
+    }
+
+    pub fn watch_serving(&self) -> watch::Receiver<bool> {
+        self.is_serving.clone()
     }
 
     pub fn progress(&self) -> GatewayProgress {

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use quorate_core::entry::Operation;
 use quorate_core::query;
+use quorate_core::state::Fault;
 use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
 
 use super::GatewayDeps;
+use super::answer_budget::COUNTED_BYTES_MIN;
 use super::batcher::{Batcher, QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
@@ -61,8 +63,7 @@ impl Leader<'_> {
         let function = self.state.functions.of_operation(&operation).map(|function| function.id);
         let source = Source::of_operation(id, &asker, function, &operation);
         let origin = CallOrigin { asker: Some(asker), request, arrived_at: self.deps.driver.now() };
-        let queued = QueuedOperation { operation, requester, function, origin, room: None };
-        self.queue_or_hand_back(source, queued);
+        self.batcher.push(source, QueuedOperation { operation, requester, function, origin });
     }
 
     /// Queues an operation that no client has sent, but that runs the module, and so must take turns.
@@ -79,29 +80,46 @@ impl Leader<'_> {
 
     /// Sends the module's queued requests to the client of a session, up to the limit of unacknowledged ones.
     pub(super) fn send_requests(&mut self, session: SessionId) {
-        // The requests stay queued while the client cannot take them, for example because it is not connected.
-        let Some(connection) = self.state.sessions.ready_for_requests(session) else {
-            return;
-        };
-        if !self.deps.answer_budget.may_start(connection, None) {
-            self.state.sessions_without_room.insert(session);
-            return;
+        if let Err(fault) = self.send_while_there_is_room(session) {
+            self.deps.consensus.fail(fault);
         }
-        let now = self.deps.driver.now();
-        let requests = self.state.sessions.next_requests(session, &*self.deps.state.view(), now);
-        let requests = match requests {
-            Ok(requests) => requests,
-            Err(fault) => return self.deps.consensus.fail(fault),
-        };
-        for request in requests {
-            self.deps.metrics.server_requests_dispatched.inc();
-            let message = ServerMessage::ServerRequest {
-                request: request.id,
-                created_at: request.created_ms(),
-                payload: request.payload.to_vec(),
+    }
+
+    /// Like [`Self::send_requests`], for a session that has had no room for `bytes`. Reads no data until it has.
+    pub(super) fn retry_requests(&mut self, session: SessionId, bytes: usize) {
+        let Some(connection) = self.state.sessions.ready_for_requests(session) else { return };
+        if self.clients.has_room(connection, bytes) {
+            self.send_requests(session);
+        } else {
+            self.state.sessions_without_room.insert(session, bytes);
+        }
+    }
+
+    fn send_while_there_is_room(&mut self, session: SessionId) -> Result<(), Fault> {
+        let view = self.deps.state.view();
+        // The requests stay queued while the client cannot take them, for example because it is not connected.
+        while let Some(connection) = self.state.sessions.ready_for_requests(session)
+            && let Some((request, entry)) = self.state.sessions.next_request(session, &*view)?
+        {
+            let bytes = entry.bytes as usize;
+            if !self.clients.has_room(connection, bytes) {
+                self.state.sessions_without_room.insert(session, bytes);
+                break;
+            }
+            // A node reads a long payload from its own copy of the outbox.
+            let payload = if bytes > COUNTED_BYTES_MIN && self.clients.link_of(connection).is_some()
+            {
+                Vec::new()
+            } else {
+                query::outbox_payload(&*view, &entry)?.to_vec()
             };
+            self.state.sessions.request_sent(session, request, bytes, self.deps.driver.now());
+            self.deps.metrics.server_requests_dispatched.inc();
+            let created_at = entry.created_ms();
+            let message = ServerMessage::ServerRequest { request, created_at, payload };
             self.clients.send(connection, message);
         }
+        Ok(())
     }
 
     /// Shortens the timeout of a session whose connection has closed, if the session belongs to a worker. The worker

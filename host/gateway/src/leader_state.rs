@@ -1,6 +1,6 @@
 //! State that only the leader has. It is not replicated: each new leader builds it from the replicated state.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,8 +29,9 @@ const UNKNOWN_SESSIONS_PER_SECOND: u64 = 1000;
 pub(super) struct LeaderState {
     pub(super) term: u64,
     pub(super) sessions: Sessions,
-    /// Sessions whose connections must take some answers before they get further requests of the module.
-    pub(super) sessions_without_room: BTreeSet<SessionId>,
+    /// Sessions whose connections must take some answers before they get further requests of the module, with the
+    /// size of the next request.
+    pub(super) sessions_without_room: BTreeMap<SessionId, usize>,
     /// Gives new entries their time.
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
@@ -84,7 +85,7 @@ impl LeaderState {
         Self {
             term,
             sessions: Sessions::new(loaded.sessions, &loaded.silent_sessions, lease, now),
-            sessions_without_room: BTreeSet::new(),
+            sessions_without_room: BTreeMap::new(),
             clock: ReplicatedClock::new(loaded.time_us, now),
             timers: Timers::new(&loaded.pauses),
             functions: functions.known(loaded.module),

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
+use quorate_protocol::SessionId;
 use quorate_raft::Consensus;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
@@ -46,21 +47,23 @@ mod deadline_query;
 mod deadlines;
 mod description;
 mod entry_results;
-pub mod forwarded_calls;
 pub mod genesis;
 mod handle;
 mod hold;
 mod keyed_commands;
 mod leader;
 mod leader_state;
+pub mod links;
 pub mod live_queries;
 pub mod local_connections;
+pub mod local_queries;
 pub mod module_queries;
 pub mod monitor;
 pub mod negotiation;
 pub mod place;
 mod proposals;
 mod query_scheduler;
+pub mod read_index;
 mod reads;
 mod replicated_clock;
 pub mod reserved;
@@ -71,7 +74,7 @@ mod session_opening;
 mod sessions;
 mod source;
 mod takeover;
-pub mod thread_shares;
+mod thread_shares;
 mod timers;
 mod topology;
 mod turns;
@@ -80,6 +83,7 @@ mod wire;
 pub mod zmtp_client_socket;
 
 use batcher::Batcher;
+use channels::{ChannelSocket, Demultiplexer};
 use client_socket::{ClientSocket, ClientSocketEvent, ConnectionId};
 use clients::Clients;
 use connections::Connections;
@@ -185,6 +189,7 @@ pub struct Gateway {
     last_leader: Option<u64>,
     /// The leader and the members, as clients were last told.
     announced: Topology,
+    demultiplexer: Demultiplexer,
     clients: Clients,
     batcher: Batcher,
     /// Lets a deployment stop all proposals for a moment.
@@ -228,16 +233,19 @@ enum Role {
 
 impl Gateway {
     /// Returns the gateway, a handle for the rest of the node, and the queue that [`Gateway::run`] reads for it.
-    pub fn new(deps: GatewayDeps) -> (Self, GatewayHandle, AdminRequests) {
+    pub fn new(mut deps: GatewayDeps) -> (Self, GatewayHandle, AdminRequests) {
+        deps.client_socket = Arc::new(ChannelSocket(deps.client_socket));
         let (serving, is_serving) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
         let (progress_sender, progress) = watch::channel(GatewayProgress::default());
         let (sender, requests) = mpsc::channel(ADMIN_REQUESTS_MAX);
+        let (query_sender, local_queries) = mpsc::unbounded_channel();
         let now = deps.driver.now();
         let gateway = Self {
             role: Role::Follower,
             last_leader: None,
             announced: Topology::default(),
+            demultiplexer: Demultiplexer::default(),
             clients: Clients {
                 deps: deps.clone(),
                 connections: Connections::new(deps.options.pending_bytes_max, now),
@@ -260,8 +268,14 @@ impl Gateway {
             progress: progress_sender,
             deps,
         };
-        let handle = GatewayHandle { stop, is_serving, progress, requests: sender };
-        (gateway, handle, AdminRequests { stopped, requests })
+        let handle = GatewayHandle {
+            stop,
+            is_serving,
+            progress,
+            requests: sender,
+            local_queries: query_sender,
+        };
+        (gateway, handle, AdminRequests { stopped, requests, local_queries })
     }
 
     /// Serves clients until [`GatewayHandle::stop`], or until the client socket ends. Once consensus has ended, it
@@ -290,7 +304,7 @@ impl Gateway {
         events: &mut mpsc::Receiver<ClientSocketEvent>,
         admin_requests: AdminRequests,
     ) -> Clients {
-        let AdminRequests { mut stopped, mut requests } = admin_requests;
+        let AdminRequests { mut stopped, mut requests, mut local_queries } = admin_requests;
         let mut leadership = self.deps.consensus.watch_leadership();
         let mut consistency = self.deps.apply_status.consistency_checks().status();
         self.leadership_changed();
@@ -327,6 +341,15 @@ impl Gateway {
                 // This branch comes before the events of clients, so that an administrator can close sessions that
                 // flood this node.
                 Some(request) = requests.recv() => self.handle_admin_request(request),
+                Some(query) = local_queries.recv() => {
+                    self.local_query(query);
+                    for _ in 0..EVENTS_PER_TURN {
+                        let Ok(query) = local_queries.try_recv() else { break };
+                        self.local_query(query);
+                    }
+                    // A flood of queries must not keep the next branch from its turn.
+                    self.handle_events(events);
+                }
                 event = events.recv() => {
                     let Some(event) = event else { break };
                     self.handle_event(event);
@@ -357,22 +380,24 @@ impl Gateway {
     }
 
     fn queries_completed(&mut self, batch: CompletedBatch) {
-        let has_large_answer = batch.has_large_answer;
         // The query thread has sent the answers itself. Each connection has a limit for its unanswered queries, against
         // which these no longer count.
         for (id, bytes) in self.queries.completed(batch) {
             self.clients.connections.query_done(id, bytes);
-        }
-        if has_large_answer {
-            self.hand_back_surplus_queries();
         }
     }
 
     /// Sends the module's requests to the sessions that have had no room for them.
     fn send_waiting_requests(&mut self) {
         let Some(mut leader) = self.leader() else { return };
-        for session in std::mem::take(&mut leader.state.sessions_without_room) {
-            leader.send_requests(session);
+        let mut waiting = std::mem::take(&mut leader.state.sessions_without_room);
+        if waiting.is_empty() {
+            return;
+        }
+        // The room may not suffice for all, so begin at a random session.
+        let first = waiting.split_off(&SessionId(leader.deps.driver.random()));
+        for (session, bytes) in first.into_iter().chain(waiting) {
+            leader.retry_requests(session, bytes);
         }
     }
 
@@ -405,6 +430,13 @@ impl Gateway {
     }
 
     fn handle_event(&mut self, event: ClientSocketEvent) {
+        self.demultiplexer.push(event, &*self.deps.client_socket);
+        while let Some(event) = self.demultiplexer.events.pop_front() {
+            self.handle_connection_event(event);
+        }
+    }
+
+    fn handle_connection_event(&mut self, event: ClientSocketEvent) {
         match event {
             ClientSocketEvent::Connected { id, remote, caller } => {
                 self.clients.connections.insert(id, remote, caller, self.deps.driver.now());

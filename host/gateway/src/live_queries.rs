@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::module::ModuleHash;
@@ -34,10 +35,11 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::state::StateStore;
-use tokio::sync::{Notify, OnceCell, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc};
 
 use crate::module_queries::{Asker, Queries};
 use crate::monitor::FunctionId;
+use crate::read_index::ReadIndex;
 
 mod queue;
 mod range_index;
@@ -55,14 +57,8 @@ type Hash = [u8; 32];
 
 /// Interval at which a node with subscriptions checks that it has the leader's data.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
-/// Backoff after a failed confirmation.
-const CONFIRM_BACKOFF: Duration = Duration::from_millis(250);
 /// A node counts as cut off after this time without a confirmation. An election takes less.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(8);
-
-/// A function that performs one ReadIndex: it waits until this node has applied every command that was acknowledged
-/// before the call. It returns false if no majority confirms that within a few seconds.
-pub type CatchUp = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The other parts of the node that live queries use.
 #[derive(Debug)]
@@ -71,7 +67,10 @@ pub struct LiveQueryDeps {
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
     pub queries: Queries,
+    pub read_index: ReadIndex,
     pub metrics: Arc<Metrics>,
+    /// The memory of each lane.
+    pub bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -100,34 +99,20 @@ struct Shared {
     /// Wakes the task of each [`Lane`].
     has_message: [Notify; 2],
     memory: MemoryBudget,
-    /// Counts the calls of the method [`LiveQueries::catch_up`]. Each call wakes the confirming task.
-    catch_up_calls: watch::Sender<u64>,
-    confirmed: watch::Sender<Confirmation>,
-}
-
-/// The last successful ReadIndex. This node has all commands that were acknowledged before it `began`.
-#[derive(Debug, Clone, Copy)]
-struct Confirmation {
-    /// Number of calls of [`LiveQueries::catch_up`] that came before the confirmation began.
-    calls_covered: u64,
-    began: Instant,
+    read_index: ReadIndex,
 }
 
 impl LiveQueries {
     /// Also returns a future that runs the tasks of both lanes and the confirming task. The caller must run that
     /// future.
-    pub fn new(deps: LiveQueryDeps, read_index: CatchUp) -> (Self, BoxFuture<'static, ()>) {
+    pub fn new(deps: LiveQueryDeps) -> (Self, BoxFuture<'static, ()>) {
         let shared = Arc::new(Shared {
             next_id: AtomicU64::new(0),
             subscriptions: AtomicUsize::new(0),
             index: Default::default(),
             has_message: Default::default(),
-            memory: MemoryBudget::default(),
-            catch_up_calls: watch::Sender::new(0),
-            confirmed: watch::Sender::new(Confirmation {
-                calls_covered: 0,
-                began: deps.driver.now(),
-            }),
+            memory: MemoryBudget::new(deps.bytes_max),
+            read_index: deps.read_index.clone(),
         });
         let deps = Arc::new(deps);
         let (to_clients_lane, messages) = mpsc::unbounded_channel();
@@ -136,7 +121,7 @@ impl LiveQueries {
         let (to_visitors_lane, messages) = mpsc::unbounded_channel();
         let visitors_lane =
             rounds::run(Arc::clone(&deps), Arc::clone(&shared), Lane::Visitors, messages);
-        let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), read_index);
+        let confirming = confirm(Arc::clone(&shared), deps.driver.clone());
         let tasks = async {
             tokio::join!(clients_lane, visitors_lane, confirming);
         };
@@ -144,23 +129,10 @@ impl LiveQueries {
         (live_queries, Box::pin(tasks))
     }
 
-    /// Waits until this node has applied every command that was acknowledged before the call. The first answers
-    /// of a later subscription are linearizable. Waits forever without a majority. Cancel-safe.
-    pub async fn catch_up(&self) {
-        let mut this_call = 0;
-        self.shared.catch_up_calls.send_modify(|calls| {
-            *calls += 1;
-            this_call = *calls;
-        });
-        let mut confirmed = self.shared.confirmed.subscribe();
-        // The sender lives as long as `self`.
-        let _ = confirmed.wait_for(|confirmation| confirmation.calls_covered >= this_call).await;
-    }
-
     /// Returns the time at which subscribers must treat this node as cut off. Each confirmation moves this time
     /// forward.
     pub fn cut_off_at(&self) -> Instant {
-        self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
+        self.shared.read_index.current_at() + UNCONFIRMED_TIME_MAX
     }
 
     /// Reserves `bytes` for a number of `queries`, from a subscriber's `share` of the memory. Returns `None` if there
@@ -170,7 +142,7 @@ impl LiveQueries {
     }
 
     /// Subscribes to queries that were encoded for `module`. `asker` is the sender as the module sees it, and
-    /// `share` is its budget of memory and time.
+    /// `share` is its budget of memory and time. After a [`ReadIndex`], the first answers are linearizable.
     pub fn subscribe(
         &self,
         asker: Asker,
@@ -215,26 +187,12 @@ fn group_of(module: ModuleHash, queries: &[LiveQuery]) -> Hash {
     hasher.update(&module.0).finalize().into()
 }
 
-/// The confirming task. It runs a ReadIndex when a caller of [`LiveQueries::catch_up`] waits, and regularly while there
-/// are subscriptions. One ReadIndex serves all callers that came before it began.
-async fn confirm(shared: Arc<Shared>, driver: Driver, read_index: CatchUp) {
-    let mut catch_up_calls = shared.catch_up_calls.subscribe();
+/// The confirming task. It runs a ReadIndex regularly while there are subscriptions.
+async fn confirm(shared: Arc<Shared>, driver: Driver) {
     loop {
-        let calls = *catch_up_calls.borrow_and_update();
-        let began = driver.now();
-        let has_waiting_callers = calls > shared.confirmed.borrow().calls_covered;
-        let has_subscriptions = shared.subscriptions.load(Ordering::Relaxed) > 0;
-        if has_waiting_callers || has_subscriptions {
-            if !read_index().await {
-                driver.sleep(CONFIRM_BACKOFF).await;
-                continue;
-            }
-            shared.confirmed.send_replace(Confirmation { calls_covered: calls, began });
-        }
-        tokio::select! {
-            biased;
-            _ = catch_up_calls.changed() => {}
-            () = driver.sleep(CONFIRM_INTERVAL) => {}
+        driver.sleep(CONFIRM_INTERVAL).await;
+        if shared.subscriptions.load(Ordering::Relaxed) > 0 {
+            shared.read_index.catch_up().await;
         }
     }
 }
@@ -255,8 +213,8 @@ pub struct Answer {
 /// An [`Answer`] as the HTTP API sends it.
 #[derive(Debug)]
 pub struct AnswerJson {
-    /// The JSON of a success, or else the JSON of the error.
-    pub text: Result<String, String>,
+    /// The JSON of a success, or else the JSON of the error. Streams send a long one without a copy.
+    pub text: Result<Bytes, Bytes>,
     /// The hash of this JSON.
     pub hash: [u8; 16],
     /// The stable name of the error. `None` for a success.

@@ -5,12 +5,13 @@
 //! with a special *nonce*, the eight bytes that the answer repeats. An older node does not know this nonce. It answers
 //! with its topology, and so declines.
 //!
-//! A *revision* numbers the additions to the protocol. In the table, `client`, `server` and `channels` are ASCII text.
+//! A *revision* numbers the additions to the protocol. In the table, the nonces are ASCII text.
 //!
 //! | the client offers | its nonce | the node accepts with |
 //! |---|---|---|
 //! | its [`Revision`] | `client` and the revision | a topology whose nonce is `server` and its own revision |
 //! | [channels](crate::channels) | `channels` | the frame [`CHANNELS_ACCEPTED`] |
+//! | to join its [link](crate::links) | `windowed` | a [grant](crate::links::LinkMessage::Grant) |
 
 use quorate_protocol::Nonce;
 use quorate_protocol::v2::{ClientMessage, Revision};
@@ -37,6 +38,21 @@ pub(crate) fn accept_revision(nonce: Nonce) -> Option<AcceptedRevision> {
 
 /// Returns the frame that offers channels. It counts only as the first frame of a connection.
 pub fn offer_channels() -> Vec<u8> {
-    let nonce = Nonce::new(i64::from_be_bytes(*b"channels")).expect("the nonce is not 0");
+    offer(nonce_of(*b"channels"))
+}
+
+pub fn offer_link() -> Vec<u8> {
+    offer(link_nonce())
+}
+
+pub(crate) fn link_nonce() -> Nonce {
+    nonce_of(*b"windowed")
+}
+
+fn nonce_of(text: [u8; 8]) -> Nonce {
+    Nonce::new(i64::from_be_bytes(text)).expect("the nonce is not 0")
+}
+
+fn offer(nonce: Nonce) -> Vec<u8> {
     ClientMessage::TopologyRequest { nonce }.encode().expect("the message has no large field")
 }

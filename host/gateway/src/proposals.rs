@@ -64,7 +64,8 @@ impl Gateway {
             now: self.deps.driver.now(),
             refuses_growth: self.lacks_space,
             is_paused: &|operation| leader.is_paused(operation),
-            has_room: &|id, function| self.deps.answer_budget.may_start(id, function),
+            response_sizes: self.deps.answer_budget.sizes(),
+            has_room: &|id, bytes| self.clients.has_room_for_response(id, bytes),
         })
     }
 

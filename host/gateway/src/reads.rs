@@ -2,14 +2,12 @@
 //! section 6.4).
 //!
 //! A *round* is one ReadIndex. It serves all requests that arrived before it began. Most requests are queries. A few
-//! others, such as the expiry of sessions, also need a confirmed leader: see [`PendingRead`].
-
-use std::collections::BTreeMap;
+//! others, such as the expiry of sessions, also need a confirmed leader: see [`PendingRead`]. These rounds end with the
+//! leader's term. The HTTP API works on any node, and has [its own](crate::read_index).
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use quorate_protocol::v2::Outcome;
 use quorate_protocol::{Nonce, SessionId};
 use quorate_raft::Consensus;
 
@@ -51,10 +49,7 @@ pub(super) enum PendingRead {
 pub(super) struct Reads {
     /// Requests that arrived after the last round began.
     waiting: Vec<PendingRead>,
-    /// The running rounds, by their numbers.
-    rounds: BTreeMap<u64, ReadRound>,
-    /// Each ends with the number of its round, and with true if a quorum has confirmed the leader.
-    read_indexes: FuturesUnordered<BoxFuture<'static, (u64, bool)>>,
+    rounds: FuturesUnordered<BoxFuture<'static, ReadRound>>,
 }
 
 pub(super) struct ReadRound {
@@ -78,27 +73,6 @@ impl Reads {
         });
     }
 
-    /// Removes and returns the selected queries, also from running rounds. `is_selected` sees the oldest first.
-    pub(super) fn remove_queries(
-        &mut self,
-        mut is_selected: impl FnMut(&mut PendingQuery) -> bool,
-    ) -> Vec<PendingQuery> {
-        let mut removed = Vec::new();
-        let in_rounds = self.rounds.values_mut().map(|round| &mut round.reads);
-        for reads in in_rounds.chain([&mut self.waiting]) {
-            let selected = reads.extract_if(.., |read| match read {
-                PendingRead::Query(query) => is_selected(query),
-                _ => false,
-            });
-            for read in selected {
-                if let PendingRead::Query(query) = read {
-                    removed.push(query);
-                }
-            }
-        }
-        removed
-    }
-
     /// Takes the requests that wait for a round. The running rounds keep theirs.
     pub(super) fn clear(&mut self) -> Vec<PendingRead> {
         std::mem::take(&mut self.waiting)
@@ -110,17 +84,15 @@ impl Reads {
             return;
         }
         let reads = self.clear();
-        let number = self.rounds.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.rounds.insert(number, ReadRound { term, is_confirmed: false, reads });
         let consensus = consensus.clone();
-        self.read_indexes
-            .push(Box::pin(async move { (number, consensus.read_index().await.is_ok()) }));
+        self.rounds.push(Box::pin(async move {
+            ReadRound { term, is_confirmed: consensus.read_index().await.is_ok(), reads }
+        }));
     }
 
     /// Waits for the end of a round. Returns `None` if none runs. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<ReadRound> {
-        let (number, is_confirmed) = self.read_indexes.next().await?;
-        self.rounds.remove(&number).map(|round| ReadRound { is_confirmed, ..round })
+        self.rounds.next().await
     }
 }
 
@@ -132,8 +104,8 @@ impl Gateway {
             // Queries see the leader's clock, because the time in the replicated state stands still without commands.
             leader.state.clock.now_us(leader.deps.driver.now())
         } else {
-            // With 0, the queries of a follower see the time of the last entry.
-            0
+            // With 0, queries see the time of the last entry.
+            self.deps.apply_status.time().known_us(&self.deps.driver).unwrap_or(0)
         };
         self.queries.start(&self.deps, time_us);
     }
@@ -177,17 +149,13 @@ impl Gateway {
 }
 
 impl Clients {
-    /// Responds to a pending query that has not run.
-    pub(super) fn refuse_query(&mut self, query: PendingQuery, outcome: Outcome) {
-        self.connections.query_done(query.connection, query.payload.len());
-        let applied_index = 0;
-        self.deps.respond_to_query(query.connection, query.correlation, applied_index, outcome);
-    }
-
     /// Tells the sender of a request that this node does not lead, or could not confirm that it does.
     pub(super) fn refuse_read(&mut self, read: PendingRead) {
         match read {
-            PendingRead::Query(query) => self.refuse_query(query, self.not_leader()),
+            PendingRead::Query(query) => {
+                let applied_index = 0;
+                self.answer_query(query, applied_index, self.not_leader());
+            }
             PendingRead::OpenSession { connection, nonce, .. } => {
                 let nonce = self.opening_ended(connection, nonce);
                 self.redirect_client(connection, nonce);

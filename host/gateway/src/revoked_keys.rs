@@ -1,7 +1,8 @@
-//! The leader's own check for revoked keys: the public keys of clients that may no longer connect.
+//! The gateway's own check for revoked keys: the public keys of clients that may no longer connect.
 //!
 //! The list of clients is part of the replicated data. Each node admits clients by the version that it has applied,
-//! which may be old. So the leader checks again, also for the clients on whose behalf other nodes act.
+//! which may be old. So the leader checks again, also for the clients on whose behalf other nodes act. A follower
+//! does the same before it runs a query of its HTTP API.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +40,12 @@ impl RevokedKeys {
 }
 
 impl Clients {
+    /// Returns true if the data that this node has applied revokes the key.
+    pub(super) fn is_revoked_now(&mut self, key: [u8; 32]) -> bool {
+        self.follow_revocations();
+        self.revoked.keys.contains(&key)
+    }
+
     /// Reads the revoked keys again, and closes the connections that use such a key for a session.
     pub(super) fn follow_revocations(&mut self) {
         // With the setting `security.file-only`, this node ignores the replicated list.

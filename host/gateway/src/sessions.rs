@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::query::{self, OutboxRequest, SessionSummary};
+use quorate_core::query::{self, SessionSummary};
+use quorate_core::records::OutboxEntry;
 use quorate_core::silent_sessions::SilentSession;
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::limits::REQUESTS_IN_FLIGHT_MAX;
@@ -271,34 +272,35 @@ impl Sessions {
     /// Returns the connection of a session if its client may get further requests.
     pub(super) fn ready_for_requests(&self, session: SessionId) -> Option<ConnectionId> {
         let live = self.by_id.get(&session)?;
-        live.connection.filter(|_| live.outbox.window().is_some())
+        live.connection.filter(|_| live.outbox.has_room())
     }
 
-    /// Reads the next requests to a client from the outbox of its session, and counts them as sent.
-    pub(super) fn next_requests(
-        &mut self,
+    /// Returns the first request in the outbox of a session that was not sent over its current connection.
+    pub(super) fn next_request(
+        &self,
         session: SessionId,
         state: &dyn StateView,
-        now: Instant,
-    ) -> Result<Vec<OutboxRequest>, Fault> {
-        let Some(outbox) = self.by_id.get_mut(&session).map(|live| &mut live.outbox) else {
-            return Ok(Vec::new());
-        };
-        let Some(Window { count, bytes }) = outbox.window() else {
-            return Ok(Vec::new());
-        };
-        let first = match outbox.next {
+    ) -> Result<Option<(RequestId, OutboxEntry)>, Fault> {
+        let next = match self.by_id.get(&session).and_then(|live| live.outbox.next) {
             Some(next) => next,
             None => match query::session(state, session)? {
                 Some((_, progress)) => progress.first_unacknowledged(),
-                None => return Ok(Vec::new()),
+                None => return Ok(None),
             },
         };
-        let requests = query::outbox(state, session, first, count, bytes)?;
-        for request in &requests {
-            outbox.sent(request.id, request.payload.len(), now);
+        Ok(query::outbox_entry(state, session, next)?.map(|entry| (next, entry)))
+    }
+
+    pub(super) fn request_sent(
+        &mut self,
+        session: SessionId,
+        request: RequestId,
+        bytes: usize,
+        now: Instant,
+    ) {
+        if let Some(live) = self.by_id.get_mut(&session) {
+            live.outbox.sent(request, bytes, now);
         }
-        Ok(requests)
     }
 
     /// Returns true if an acknowledgement must go into the log, and then counts it as being on its way there.
@@ -368,30 +370,17 @@ struct OutboxCursor {
     acknowledging: Option<RequestId>,
 }
 
-/// The number of requests, and of their bytes, that may be sent now.
-#[derive(Debug, PartialEq, Eq)]
-struct Window {
-    count: usize,
-    bytes: usize,
-}
-
 impl OutboxCursor {
-    /// Returns `None` if nothing may be sent now.
-    fn window(&self) -> Option<Window> {
+    /// Returns true if another request may be sent now.
+    fn has_room(&self) -> bool {
         // A request stays in flight until its acknowledgement is applied, but the client is done with it earlier.
         let at_client = self
             .in_flight
             .keys()
             .filter(|request| self.acknowledging.is_none_or(|up_to| **request > up_to));
-        let room_at_client = REQUESTS_IN_FLIGHT_MAX.saturating_sub(at_client.count());
-        let room_in_flight = IN_FLIGHT_WITH_ACKNOWLEDGED_MAX.saturating_sub(self.in_flight.len());
-        let count = room_at_client.min(room_in_flight);
-        let bytes_in_flight: usize = self.in_flight.values().sum();
-        let bytes = REQUEST_BYTES_IN_FLIGHT_MAX.saturating_sub(bytes_in_flight);
-        if count == 0 || bytes == 0 {
-            return None;
-        }
-        Some(Window { count, bytes })
+        at_client.count() < REQUESTS_IN_FLIGHT_MAX
+            && self.in_flight.len() < IN_FLIGHT_WITH_ACKNOWLEDGED_MAX
+            && self.in_flight.values().sum::<usize>() < REQUEST_BYTES_IN_FLIGHT_MAX
     }
 
     fn sent(&mut self, request: RequestId, bytes: usize, now: Instant) {
@@ -524,20 +513,26 @@ mod tests {
         assert!(sessions.keep_alive(SESSION, newer, now));
     }
 
+    /// Sends requests of 1 byte while there is room. Returns their number.
+    fn fill(outbox: &mut OutboxCursor, now: Instant) -> u64 {
+        let first = outbox.next.map_or(1, |next| next.0);
+        let mut next = first;
+        while outbox.has_room() {
+            outbox.sent(RequestId(next), 1, now);
+            next += 1;
+        }
+        next - first
+    }
+
     #[test]
     fn ten_requests_are_in_flight_at_most() {
         let now = now();
         let mut outbox = OutboxCursor::default();
-        // Each request has 1 byte.
-        (1..=10).for_each(|id| outbox.sent(RequestId(id), 1, now));
-        assert_eq!(outbox.window(), None);
+        assert_eq!(fill(&mut outbox, now), 10);
         // This makes room for four requests. The other six stay in flight.
         outbox.acknowledged(RequestId(4), now);
-        assert_eq!(
-            outbox.window(),
-            Some(Window { count: 4, bytes: REQUEST_BYTES_IN_FLIGHT_MAX - 6 })
-        );
         assert_eq!(outbox.next, Some(RequestId(11)));
+        assert_eq!(fill(&mut outbox, now), 4);
     }
 
     #[test]
@@ -546,15 +541,13 @@ mod tests {
         let mut outbox = OutboxCursor::default();
         // The client may have 10 requests at a time. Four times as many may be in flight until the log catches up.
         for last in [10, 20, 30, 40] {
-            assert_eq!(outbox.window().unwrap().count, 10);
-            (last - 9..=last).for_each(|id| outbox.sent(RequestId(id), 1, now));
-            assert_eq!(outbox.window(), None);
+            assert_eq!(fill(&mut outbox, now), 10);
             assert!(outbox.admit_acknowledgement(RequestId(last)));
         }
-        assert_eq!(outbox.window(), None, "the log must catch up");
+        assert!(!outbox.has_room(), "the log must catch up");
         // With three of the 40 applied, there is room for three more.
         outbox.acknowledged(RequestId(3), now);
-        assert_eq!(outbox.window().unwrap().count, 3);
+        assert_eq!(fill(&mut outbox, now), 3);
     }
 
     #[test]
@@ -562,10 +555,10 @@ mod tests {
         let now = now();
         let mut outbox = OutboxCursor::default();
         outbox.sent(RequestId(1), REQUEST_BYTES_IN_FLIGHT_MAX, now);
-        assert_eq!(outbox.window(), None);
+        assert!(!outbox.has_room());
         outbox.acknowledged(RequestId(1), now);
         assert_eq!(outbox.waiting_since, None);
-        assert!(outbox.window().is_some());
+        assert!(outbox.has_room());
     }
 
     #[test]

@@ -20,6 +20,11 @@ pub(crate) enum Source {
         caller: u64,
         function: Option<FunctionId>,
     },
+    /// The queries of one function by one caller, from this node's HTTP API.
+    LocalQueries {
+        caller: u64,
+        function: Option<FunctionId>,
+    },
     /// Expiries, and the last operations of closed connections.
     AbandonedSessions,
     /// Due timers, apart from those that have [stepped aside](crate::timers).
@@ -63,7 +68,10 @@ impl Source {
             Self::Session(connection)
             | Self::Sequence(connection, _)
             | Self::Calls { connection, .. } => Some(connection),
-            Self::AbandonedSessions | Self::Timers | Self::TimersAside(_) => None,
+            Self::LocalQueries { .. }
+            | Self::AbandonedSessions
+            | Self::Timers
+            | Self::TimersAside(_) => None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Limits the part of a pool of threads that one caller or one function can take. A running query cannot be
+//! Limits the part of the threads for live queries that one caller or one function can take. A running query cannot be
 //! interrupted, so only a free thread lets another caller through.
 
 use crate::module_queries::Asker;
@@ -7,7 +7,7 @@ use crate::source::short_hash;
 
 /// A group of queries that have a common limit of threads. All visitors count as one caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ThreadShare {
+pub(crate) enum ThreadShare {
     FunctionOfCaller(u64, FunctionId),
     Caller(u64),
     Function(FunctionId),
@@ -16,7 +16,7 @@ pub enum ThreadShare {
 
 impl ThreadShare {
     /// Returns the shares that a query counts against, from the narrowest to the widest.
-    pub fn all_of(asker: &Asker, function: FunctionId) -> [Self; 4] {
+    pub(crate) fn all_of(asker: &Asker, function: FunctionId) -> [Self; 4] {
         let caller = short_hash(asker);
         [
             Self::FunctionOfCaller(caller, function),
@@ -27,7 +27,7 @@ impl ThreadShare {
     }
 
     /// Returns the limit in a pool of this many threads.
-    pub fn threads_of(self, pool: usize) -> usize {
+    pub(crate) fn threads_of(self, pool: usize) -> usize {
         match self {
             Self::FunctionOfCaller(..) => pool / 2,
             Self::Caller(_) | Self::Function(_) => pool - 1,

@@ -114,19 +114,15 @@ impl<S: Ord + Copy, T> Turns<S, T> {
         items
     }
 
-    /// Removes and returns the selected items. `is_selected` sees those of each source in their order.
-    pub(crate) fn remove_items(&mut self, mut is_selected: impl FnMut(&mut T) -> bool) -> Vec<T> {
+    /// Removes and returns the selected items.
+    pub(crate) fn remove_items(&mut self, is_selected: impl Fn(&T) -> bool) -> Vec<T> {
         let mut removed = Vec::new();
         for queue in self.queues.values_mut() {
-            let Some(first) = queue.items.iter_mut().position(&mut is_selected) else { continue };
-            let mut rest = queue.items.split_off(first);
-            removed.extend(rest.pop_front());
-            for mut item in rest {
-                if is_selected(&mut item) {
-                    removed.push(item)
-                } else {
-                    queue.items.push_back(item)
-                }
+            if queue.items.iter().any(&is_selected) {
+                let (selected, kept): (VecDeque<T>, _) =
+                    queue.items.drain(..).partition(&is_selected);
+                removed.extend(selected);
+                queue.items = kept;
             }
         }
         self.queues.retain(|_, queue| !queue.items.is_empty());

@@ -62,8 +62,6 @@ impl Gateway {
     }
 
     fn answer_after_query(&mut self, query: PendingQuery, index: u64) {
-        self.clients.connections.query_done(query.connection, query.payload.len());
-        let outcome = Outcome::Success { payload: b"null".to_vec() };
-        self.deps.respond_to_query(query.connection, query.correlation, index, outcome);
+        self.clients.answer_query(query, index, Outcome::Success { payload: b"null".to_vec() });
     }
 }

@@ -1,8 +1,7 @@
 //! The [`ClientSocket`] of a real node.
 //!
-//! It joins three kinds of connections: sockets of the ZeroMQ listener, [channels](crate::channels) within such
-//! sockets, and [connections from the node to itself](crate::local_connections). [`ZmtpClientSocket`] sends the
-//! gateway's frames, and [`forward`] brings the listener's events to the gateway.
+//! It joins the sockets of the ZeroMQ listener and the [connections from the node to itself](crate::local_connections).
+//! [`ZmtpClientSocket`] sends the gateway's frames, and [`forward`] brings the listener's events to the gateway.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +16,8 @@ use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
 use tokio::sync::mpsc;
 
 use super::answer_budget::{AnswerBudget, COUNTED_BYTES_MIN, Disconnect, Reader};
-use super::channels::{CarrierAction, ChannelFrame, Demultiplexer};
 use super::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
 use super::local_connections::LocalConnections;
-use super::negotiation::CHANNELS_ACCEPTED;
 
 #[derive(Debug, Clone)]
 pub struct ZmtpClientSocket {
@@ -58,9 +55,7 @@ impl ClientSocket for ZmtpClientSocket {
         match id {
             ConnectionId::Socket(socket) => self.queue(socket, frame),
             ConnectionId::Memory(number) => self.local.send(number, frame),
-            ConnectionId::Channel { socket, channel } => {
-                self.queue(socket, ChannelFrame::Data(channel, &frame).encode().into());
-            }
+            ConnectionId::Channel { .. } => unreachable!("the gateway sends to the carrier"),
         }
     }
 
@@ -68,9 +63,7 @@ impl ClientSocket for ZmtpClientSocket {
         match id {
             ConnectionId::Socket(socket) => self.server.close(RoutingId::from_number(socket)),
             ConnectionId::Memory(number) => self.local.close(number),
-            ConnectionId::Channel { socket, channel } => {
-                self.queue(socket, ChannelFrame::Close(channel).encode().into());
-            }
+            ConnectionId::Channel { .. } => unreachable!("the gateway sends to the carrier"),
         }
     }
 
@@ -152,8 +145,6 @@ async fn forward_events(
     // Signals each change of the keys that the listener accepts.
     let mut security = server.security();
     let mut authenticated = BTreeMap::<RoutingId, Authenticated>::new();
-    // Splits the sockets that carry channels into one connection for each channel, and queues the gateway's events.
-    let mut demultiplexer = Demultiplexer::default();
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
@@ -166,7 +157,7 @@ async fn forward_events(
                 continue;
             }
         };
-        match event {
+        let event = match event {
             None => return,
             Some(ConnectionEvent::Connected { id, remote, key, .. }) => {
                 let caller = if let Some(key) = key {
@@ -177,29 +168,19 @@ async fn forward_events(
                 } else {
                     None
                 };
-                demultiplexer.connected(id.get(), remote.to_string(), caller);
+                let id = ConnectionId::Socket(id.get());
+                ClientSocketEvent::Connected { id, remote: remote.to_string(), caller }
             }
             Some(ConnectionEvent::Message { id, payload }) => {
-                // A socket that carries channels is a *carrier*. `Accept` means that this socket has offered to become
-                // one, and `Close` that it has broken the rules for channels.
-                match demultiplexer.received(id.get(), payload) {
-                    Some(CarrierAction::Accept) => {
-                        // Fails if the connection has ended.
-                        let _ = server.send(id, Bytes::from_static(CHANNELS_ACCEPTED));
-                    }
-                    Some(CarrierAction::Close) => server.close(id),
-                    None => {}
-                }
+                ClientSocketEvent::Message { id: ConnectionId::Socket(id.get()), frame: payload }
             }
             Some(ConnectionEvent::Disconnected { id, .. }) => {
                 authenticated.remove(&id);
-                demultiplexer.disconnected(id.get());
+                ClientSocketEvent::Disconnected { id: ConnectionId::Socket(id.get()) }
             }
-        }
-        for event in demultiplexer.events.drain(..) {
-            if gateway.send(event).await.is_err() {
-                return;
-            }
+        };
+        if gateway.send(event).await.is_err() {
+            return;
         }
     }
 }

@@ -25,8 +25,7 @@ use crate::cluster::Cluster;
 use crate::limits::ApiLimits;
 use crate::link::LeaderLink;
 use crate::problem::Problem;
-use crate::query_threads::QueryThreads;
-use crate::room::AnswersInProgress;
+use crate::queries::Lag;
 use crate::routes::{Route, metrics_label};
 use crate::sender::ApiClient;
 use crate::sequences::Turns;
@@ -34,7 +33,6 @@ use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 use crate::visitors::Visitors;
 
-const STALE_QUERY_THREADS: usize = 8;
 /// The value of [`Api::answer_time`].
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time for [`Api::wait_until_up_to_date`].
@@ -93,13 +91,12 @@ pub struct Api {
     pub(crate) driver: Driver,
     /// Lets one refusal per second into the log.
     log_limit: RateLimit,
-    /// Time in which the leader must answer a command or query.
+    /// Time in which a command or query must get its answer.
     pub(crate) answer_time: Duration,
     /// One permit for each byte in the bodies of running requests.
     pub(crate) body_bytes: Arc<Semaphore>,
     /// One permit for each running call of a batch.
     pub(crate) batched_calls: Semaphore,
-    pub(crate) answers_in_progress: AnswersInProgress,
     /// Keeps the numbered commands of a client in order on their way to the leader.
     pub(crate) turns: Arc<Turns>,
     /// Caches the result of [`Api::has_data`], once it is true.
@@ -117,7 +114,7 @@ pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
     pub(crate) link: Arc<LeaderLink>,
     pub(crate) streams: Streams,
-    pub(crate) stale_queries: QueryThreads,
+    pub(crate) lag: Lag,
     /// One permit for each live query of clients and users.
     pub(crate) live_query_permits: Arc<Semaphore>,
 }
@@ -129,7 +126,6 @@ impl Api {
             answer_time: ANSWER_TIME_MAX,
             body_bytes: Arc::new(Semaphore::new(options.body_bytes_total)),
             batched_calls: Semaphore::new(RUNNING_CALLS_MAX),
-            answers_in_progress: AnswersInProgress::new(),
             turns: Arc::default(),
             has_data: AtomicBool::new(false),
             users: Users::start(&options.users, options.limits, &options.metrics, &driver),
@@ -143,9 +139,13 @@ impl Api {
     /// Serves requests from now on. Until this call, they are answered with status 503.
     pub fn set_started(&self, cluster: Cluster) {
         let started = StartedApi {
-            link: LeaderLink::new(&cluster, self.options.limits.to_nodes),
+            link: LeaderLink::new(
+                &cluster,
+                &self.options.answer_budget,
+                self.options.limits.to_nodes,
+            ),
             streams: Streams::new(self.options.limits),
-            stale_queries: QueryThreads::new(STALE_QUERY_THREADS),
+            lag: Lag::default(),
             live_query_permits: Arc::new(Semaphore::new(self.options.live_queries_max)),
             cluster,
         };
@@ -172,13 +172,12 @@ impl Api {
     /// Waits until this node has applied every command that was acknowledged before. Fails if no leader confirms that
     /// within a few seconds.
     pub(crate) async fn wait_until_up_to_date(&self) -> Result<(), Problem> {
-        let live_queries = &self.started()?.cluster.live_queries;
+        let read_index = &self.started()?.cluster.read_index;
         // A node that stops gives up at once.
         let after_stop = Duration::ZERO;
         tokio::select! {
             biased;
-            // Share the ReadIndex that live queries use.
-            () = live_queries.catch_up() => Ok(()),
+            () = read_index.catch_up() => Ok(()),
             () = self.after(CATCH_UP_TIME_MAX, after_stop) => Err(self.gave_up(CUT_OFF)),
         }
     }

@@ -1,6 +1,6 @@
-//! Sends a command or query to the leader, and repeats it after transient failures, such as a change of the leader.
+//! Sends a command to the leader, and repeats it after transient failures, such as a change of the leader.
 //!
-//! Each attempt encodes the request, sends it, and waits for the answer. An attempt ends in one of three ways:
+//! Each attempt encodes the command, sends it, and waits for the answer. An attempt ends in one of three ways:
 //!
 //! - It has an outcome that a repeat would not change soon. That is the result.
 //! - It fails, and certainly had no effect. The next attempt follows after a backoff.
@@ -9,41 +9,37 @@
 //!
 //! A client may *number* its commands, so that they run in order. Command 5 then waits for its *turn* before each
 //! attempt: it is sent only after command 4 has been sent. After its turn, each attempt also waits until the reader has
-//! room for the answer (`room.rs`).
+//! room for the response (`room.rs`), and a long command until the [link](quorate_gateway::links) has credit.
 
 use std::borrow::Cow;
-use std::time::Duration;
 
 use quorate_client::sessionless::{
     FailedAttempt, FailureKind, Frame, LEADER_CHANGING, NodeAnswer, SILENT,
 };
-use quorate_core::module::{ModuleHash, PayloadKind};
+use quorate_core::module::ModuleHash;
 use quorate_gateway::acting_for::ActingFor;
-use quorate_gateway::forwarded_calls::HANDED_BACK;
+use quorate_gateway::answer_budget::{COUNTED_BYTES_MIN, HeldBytes};
 use quorate_protocol::v2::Outcome;
 
 use crate::api::Api;
+use crate::backoff::{Backoff, STOP_TIME_MAX};
 use crate::link::LeaderLink;
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::Problem;
-use crate::room::{AnsweredBy, CallRoom, NO_ROOM};
+use crate::room::{CallRoom, NO_ROOM};
 use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::trace::Trace;
 
-/// The backoff between attempts doubles from the first value to the second.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Limit for the repeats of a numbered command that reaches the leader too early. The previous command may still be on
 /// its way, in a different request.
 const EARLY_REPEATS_MAX: u32 = 4;
-/// Once the node stops, the attempts have at most this much time left.
-const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// The text of the error if the time runs out while this node lacks log entries that the request needs.
 pub(crate) const BEHIND: &str = "this node is behind the leader";
+const NO_CREDIT: &str = "earlier commands still wait for the leader";
 
-/// The attempts to send one request to the leader.
+/// The attempts to send one command to the leader.
 pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
     /// The client on whose behalf this node talks to the leader.
@@ -109,8 +105,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Makes attempts with a backoff between them, without a time limit. A new leader, or the next phase of a
-    /// split, ends the backoff at once.
+    /// Makes attempts with a backoff between them, without a time limit.
     async fn repeat(
         &mut self,
         request: &RequestJson,
@@ -118,17 +113,13 @@ impl<'a> Attempts<'a> {
         make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync),
     ) -> Result<NodeAnswer, RequestError> {
         let cluster = &self.link.cluster;
-        let mut backoff = BACKOFF_MIN;
-        let mut splits = cluster.apply_status.watch_splits();
+        let mut backoff = Backoff::new(cluster, self.place);
         loop {
             let failure = match cluster.encode_for_leader(request).await {
                 Ok(Encoded { module, payload }) => {
-                    self.wait_for_turn_and_room(room).await?;
+                    let credit = self.wait_until_sendable(room, payload.len()).await?;
                     let message = |correlation| make_message(correlation, module, payload);
-                    match self.attempt(request.kind, room, message).await {
-                        Ok(answer) if self.is_from_wrong_module(request, module, &answer) => {
-                            FailedAttempt::refused("the module has changed")
-                        }
+                    match self.attempt(room, credit, message).await {
                         Ok(answer) => return Ok(answer),
                         Err(failure) => failure,
                     }
@@ -137,50 +128,46 @@ impl<'a> Attempts<'a> {
                 Err(refused) => return Err(refused),
             };
             room.release();
-            let delay = backoff.max(failure.retry_after.min(BACKOFF_MAX));
+            let retry_after = failure.retry_after;
             self.note_failure(failure);
-            // Give up if this node sees no majority. Check that only after an attempt, because the leader may have a
-            // majority that this node cannot reach.
-            if let Some(reason) = cluster.lost_majority() {
-                return Err(RequestError::NotNow(reason));
+            backoff.wait(retry_after).await?;
+        }
+    }
+
+    /// Waits for the turn, the room and the credit of a command with this many `bytes`, and returns the credit.
+    ///
+    /// While the command waits for one of them, it holds none of the later ones. So it never waits for a command that
+    /// waits for it.
+    async fn wait_until_sendable(
+        &mut self,
+        room: &mut CallRoom<'_>,
+        bytes: usize,
+    ) -> Result<Option<HeldBytes>, RequestError> {
+        let mut credit = None;
+        loop {
+            if self.turn.as_ref().is_some_and(|turn| !turn.has_come()) {
+                credit = None;
+                room.release();
             }
-            let leader = cluster.consensus.leadership().leader;
-            backoff = tokio::select! {
-                biased;
-                () = cluster.driver.sleep(delay) => (backoff * 2).min(BACKOFF_MAX),
-                () = cluster.wait_for_new_leader(leader) => BACKOFF_MIN,
-                Ok(()) = splits.changed() => BACKOFF_MIN,
-            };
-            // The cluster may have lost its place meanwhile, as a new partition does when its split is undone.
-            if self.place.expected.is_some() {
-                self.place.check(cluster).map_err(RequestError::Refused)?;
+            self.wait_for_turn().await.map_err(RequestError::Refused)?;
+            if room.is_needed() {
+                credit = None;
+                self.wait_for_room(room).await?;
+            } else if credit.is_none() && bytes > COUNTED_BYTES_MIN {
+                self.reason = NO_CREDIT.into();
+                credit = Some(room.reserve_credit(bytes).await);
+            } else {
+                return Ok(credit);
             }
         }
     }
 
-    /// Waits until the request may be sent. A command never keeps room while it waits for its turn, because the previous
-    /// command may need that room.
-    async fn wait_for_turn_and_room(
-        &mut self,
-        room: &mut CallRoom<'_>,
-    ) -> Result<(), RequestError> {
-        loop {
-            self.wait_for_turn().await.map_err(RequestError::Refused)?;
-            if !room.is_needed() {
-                return Ok(());
-            }
-            self.reason = NO_ROOM.into();
-            if let Err(refusal) = room.reserve(AnsweredBy::Leader).await {
-                // After a lost attempt, the caller must learn that the outcome is unknown.
-                return Err(if self.has_lost_one {
-                    RequestError::NotNow(NO_ROOM.to_owned())
-                } else {
-                    RequestError::Refused(refusal)
-                });
-            }
-            if self.turn.as_ref().is_some_and(|turn| !turn.has_come()) {
-                room.release();
-            }
+    async fn wait_for_room(&mut self, room: &mut CallRoom<'_>) -> Result<(), RequestError> {
+        self.reason = NO_ROOM.into();
+        match room.reserve().await {
+            // After a lost attempt, the caller must learn that the outcome is unknown.
+            Err(_) if self.has_lost_one => Err(RequestError::NotNow(NO_ROOM.to_owned())),
+            reserved => reserved.map_err(RequestError::Refused),
         }
     }
 
@@ -194,21 +181,6 @@ impl<'a> Attempts<'a> {
         // sent, so it is the real cause.
         self.place.check_not_split(&self.link.cluster)?;
         waited
-    }
-
-    /// Returns true if a query was answered by a different module from the one that it was encoded for. A command needs
-    /// no such check: it names its module, and the cluster refuses it if that one is not active.
-    fn is_from_wrong_module(
-        &self,
-        request: &RequestJson,
-        module: ModuleHash,
-        answer: &NodeAnswer,
-    ) -> bool {
-        // The index is 0 if the query was refused before the module ran.
-        let has_run = answer.index > 0;
-        request.kind == PayloadKind::Query
-            && has_run
-            && !self.link.cluster.was_active(module, answer.index)
     }
 
     fn note_failure(&mut self, failure: FailedAttempt) {
@@ -225,14 +197,14 @@ impl<'a> Attempts<'a> {
     /// node becomes the leader before the answer arrives.
     async fn attempt(
         &mut self,
-        kind: PayloadKind,
         room: &mut CallRoom<'_>,
+        credit: Option<HeldBytes>,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<NodeAnswer, FailedAttempt> {
         let link = self.link;
         // A split is about to switch to the new partitions. A command that is sent now could enter the log just after
         // the switch, and would then run on only half of the data that its client expects.
-        if kind == PayloadKind::Command && link.cluster.apply_status.splits().awaits_switch() {
+        if link.cluster.apply_status.splits().awaits_switch() {
             return Err(FailedAttempt::not_sent(SPLITTING));
         }
         let leader = link.cluster.consensus.leadership().leader;
@@ -247,9 +219,7 @@ impl<'a> Attempts<'a> {
                 });
             }
         };
-        if answer.outcome == HANDED_BACK {
-            room.expect_large_answers();
-        }
+        drop(credit);
         self.fail_if_transient(&answer)?;
         room.received(&answer.outcome);
         // From here on, a timeout means that this node has not applied the entry of the answer.

@@ -18,7 +18,6 @@
 //! A call with a large answer waits until the reader has room for it (`room.rs`). A call that has started goes on even if
 //! the reader takes no lines, so no answer lies uncounted in a call that nobody polls.
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +40,7 @@ use crate::calls::{Answer, Call, CallKind, CommandOptions};
 use crate::handler::STOP_TIME_MAX;
 use crate::idempotency_key::KEY_HEADER;
 use crate::limits::RequestPermits;
+use crate::payloads::on_one_line;
 use crate::place::NamedPlace;
 use crate::problem::{EarlierSender, Problem};
 use crate::room::{CallRoom, RequestRoom};
@@ -405,13 +405,4 @@ fn problem_line(position: usize, problem: &Problem) -> String {
     let json = serde_json::to_string(problem).expect("a problem has JSON");
     let body = on_one_line(&json);
     format!("{{\"call\":{position},\"status\":{status},\"body\":{body}}}\n")
-}
-
-/// Replaces line breaks with spaces. This changes no value, because JSON escapes the line breaks within strings.
-fn on_one_line(json: &str) -> Cow<'_, str> {
-    if json.contains('\n') || json.contains('\r') {
-        json.replace(['\n', '\r'], " ").into()
-    } else {
-        json.into()
-    }
 }

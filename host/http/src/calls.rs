@@ -3,17 +3,14 @@
 //! A call arrives as a request of its own (`single_call.rs`), or with others in a batch (`batch.rs`). Both forms are
 //! parsed into the same value, so they have the same rights, limits and results.
 //!
-//! Commands go to the leader, and so do most queries. This node itself runs *stale* queries, which accept old data, and
-//! those of *visitors*, who have not signed in.
+//! Commands go to the leader (`attempts.rs`), and queries run on this node (`queries.rs`).
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use axum::http::{HeaderValue, StatusCode};
 use quorate_client::sessionless::{Frame, NodeAnswer};
 use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_core::records::half_hash;
-use quorate_core::state::StateView;
 use quorate_core::user;
 use quorate_protocol::v2::{
     ClientMessage, Consistency, Outcome, SequencePosition, SessionClaim, UserMessage,
@@ -24,9 +21,10 @@ use crate::attempts::Attempts;
 use crate::cluster::Cluster;
 use crate::idempotency_key::IdempotencyKey;
 use crate::outcomes::{answer_json, payload_for};
-use crate::payloads::{Encoded, RequestError, RequestJson};
+use crate::payloads::{RequestError, RequestJson};
 use crate::place::NamedPlace;
 use crate::problem::{Applied, EarlierSender, Problem};
+use crate::queries::Query;
 use crate::room::CallRoom;
 use crate::sender::Sender;
 use crate::sequences::Turn;
@@ -268,7 +266,7 @@ async fn run_query(
 ) -> Result<Answer, Problem> {
     let CallInput { sender, trace, name, body, place } = *call;
     sender.require(|caller| caller.may_query)?;
-    let started = api.started()?;
+    let cluster = &api.started()?.cluster;
     let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender).sent_to(place);
     let consistency = read_consistency(params)?;
     // Limits the queries of one user that run at the same time.
@@ -276,21 +274,11 @@ async fn run_query(
         Some(user) => Some(api.users.quotas.turn_for_query(user).await),
         None => None,
     };
-    // The rarer cases are boxed, so that this future stays small.
-    let answered = if let Sender::Visitor(visitors) = sender {
-        Box::pin(visitors.query(api, trace, &request, consistency, room)).await
-    } else if consistency == Consistency::Stale {
-        Box::pin(run_stale_query(started, sender, trace, &request, room)).await
-    } else {
-        let make_message =
-            |correlation, _module, payload| query_message(sender, correlation, payload);
-        let mut attempts = Attempts::new(&started.link, sender, place);
-        attempts.run(api, trace, &request, room, make_message).await
-    };
-    let NodeAnswer { index, outcome } = answered.map_err(|error| error.into_problem(api))?;
+    let query = Query { sender, trace, request: &request, place, consistency };
+    let NodeAnswer { index, outcome } = query.run(api, room).await?;
     // After a split, the answer may cover only a part of the data that the sender has meant.
-    place.check_answer(&started.cluster, index).await?;
-    let json = answer_json(&started.cluster, sender, index, outcome).await?;
+    place.check_answer(cluster, index).await?;
+    let json = answer_json(cluster, sender, index, outcome).await?;
     Ok(Answer { index, json })
 }
 
@@ -302,50 +290,4 @@ fn read_consistency(params: Option<&str>) -> Result<Consistency, Problem> {
             Err(Problem::invalid(format!("`?{other}` is unknown; the only option is `?stale`")))
         }
     }
-}
-
-/// Returns the message that asks the leader a linearizable query.
-fn query_message(sender: &Sender, correlation: u64, payload: Vec<u8>) -> Frame {
-    match sender {
-        Sender::Client(_) => {
-            let consistency = Consistency::Linearizable;
-            ClientMessage::Query { correlation, consistency, payload }.encode()
-        }
-        Sender::User(user) => {
-            UserMessage::Query { correlation, user: user.json.to_string(), payload }.encode()
-        }
-        Sender::Visitor(_) => unreachable!("this node runs the queries of visitors"),
-    }
-}
-
-/// Runs a query on this node, over the data that it has now. No leader is involved: the result is a `NodeAnswer` only
-/// so that the caller can treat all queries alike.
-async fn run_stale_query(
-    started: &StartedApi,
-    sender: &Sender,
-    trace: &Trace,
-    request: &RequestJson,
-    room: &mut CallRoom<'_>,
-) -> Result<NodeAnswer, RequestError> {
-    let cluster = &started.cluster;
-    let Encoded { module, payload } = cluster.encode(request).await?;
-    let asker = sender.asker();
-    let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
-    let thread_permit =
-        started.stale_queries.wait_for_thread_and_room(&asker, function, room).await?;
-    let view = cluster.state.view();
-    let index = view.applied_index();
-    let view: Arc<dyn StateView> = view;
-    let queries = cluster.queries.clone();
-    let request = trace.of_query();
-    let run = move || {
-        // The thread keeps the permit, even if the request is cancelled.
-        let _thread_permit = thread_permit;
-        // A time of 0 makes the query see the time of the last log entry.
-        let time_us = 0;
-        queries.over(&view, index, time_us).answer(request, &asker, &payload)
-    };
-    let outcome = cluster.driver.blocking(run).await;
-    room.received(&outcome);
-    Ok(NodeAnswer { index, outcome })
 }

@@ -10,20 +10,24 @@ use quorate_client::Transport;
 use quorate_client::curve::SecretKey;
 use quorate_core::records::ActivationKind;
 use quorate_core::stored_modules;
+use quorate_gateway::GatewayHandle;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::Queries;
-use quorate_raft::Consensus;
+use quorate_gateway::read_index::ReadIndex;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::types::NodeId;
+use quorate_raft::{Consensus, NodeFailure};
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
 
-use crate::problem::NEW_REASON_US;
+use crate::problem::{NEW_REASON_US, Problem};
 use crate::schema::SchemaCache;
+
+pub(crate) const FAILED: &str = "this node has failed; use another node";
 
 /// Returns the CURVE key that all nodes share, which changes when an operator replaces it.
 pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
@@ -35,12 +39,16 @@ pub struct Cluster {
     pub local_node: LocalNode,
     pub consensus: Consensus,
     pub converter: Converter,
-    /// Runs queries on this node, without the leader: stale ones, and those of visitors.
+    /// Knows the functions of the module, and counts their calls.
     pub queries: Queries,
+    /// Runs the queries.
+    pub gateway: GatewayHandle,
+    pub read_index: ReadIndex,
     pub live_queries: LiveQueries,
     pub schemas: SchemaCache,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
+    pub failure: Arc<NodeFailure>,
     /// Has an explanation while this node has been without a majority for longer than an election takes.
     pub lost_majority: watch::Receiver<Option<String>>,
     /// Has an explanation while this node does not serve, because other members are too old.
@@ -107,6 +115,14 @@ impl Cluster {
         // An error means that the node stops. No new leader will be known then, so never return.
         if changed.await.is_err() {
             std::future::pending().await
+        }
+    }
+
+    /// Fails if this node applies no more entries.
+    pub(crate) fn check_not_failed(&self) -> Result<(), Problem> {
+        match self.failure.get() {
+            Some(_) => Err(Problem::unavailable(FAILED)),
+            None => Ok(()),
         }
     }
 

@@ -1,10 +1,11 @@
 //! The HTTP API: programs in any language call the module with JSON. docs/call/http.md describes it.
 //!
-//! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
-//! the client protocol. So it does not matter which node a program uses.
+//! Every node serves the API. It runs queries itself, and sends commands to the leader over the client protocol. So it
+//! does not matter which node a program uses.
 //!
 //! A request passes from [`quorate_network::server`] through `handler.rs` (checks) and `routes.rs` (paths). Commands and
-//! queries then become a `Call` (`calls.rs`), which `attempts.rs` sends to the leader over `link.rs`.
+//! queries then become a `Call` (`calls.rs`). `queries.rs` runs a query, and `attempts.rs` sends a command to the leader
+//! over `link.rs`.
 //!
 //! [`cors`] also serves the admin API.
 //!
@@ -14,11 +15,12 @@
 //!
 //! Generated clients batch calls into one request (`host/http/src/batch.rs`), and number their commands
 //! (`host/core/src/apply/sequences.rs`). One link opens all connections to the leader (`host/http/src/link.rs`): in
-//! memory on the leader, and otherwise over a socket. For each HTTP stream, the node holds a session. Up to 64 of them
+//! memory on the leader, and otherwise over a socket. For each HTTP stream, the node holds a session. Up to 63 of them
 //! share a socket, as channels. The gateway treats all three kinds alike.
 
 mod api;
 mod attempts;
+mod backoff;
 mod batch;
 mod body;
 mod calls;
@@ -36,7 +38,7 @@ mod outcomes;
 mod payloads;
 mod place;
 mod problem;
-mod query_threads;
+mod queries;
 mod room;
 mod routes;
 mod schema;
@@ -44,6 +46,7 @@ mod sender;
 mod sequences;
 mod session_header;
 mod single_call;
+mod sse;
 mod streams;
 mod trace;
 pub mod users;

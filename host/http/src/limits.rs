@@ -37,7 +37,7 @@ pub struct ApiLimits {
 
 impl ApiLimits {
     pub fn new(streams: usize) -> Self {
-        // Up to `CHANNELS_MAX` streams share a connection.
+        // Almost `CHANNELS_MAX` streams share a connection.
         let to_nodes = (LEADER_CHANGE_FACTOR * streams / CHANNELS_MAX).max(TO_NODES_MIN);
         Self { streams, calls: 1024, to_nodes, surplus: 64, visitor_streams: 0, visitor_calls: 0 }
     }

@@ -2,12 +2,15 @@
 //!
 //! There are two kinds of connections:
 //!
-//! - All commands and queries of one client share a connection ([`CallConnection`]). It is in memory if this node leads, and
+//! - All commands of one client share a connection ([`CallConnection`]). It is in memory if this node leads, and
 //!   otherwise a socket.
 //! - The session of each event stream needs a connection of its own. There may be thousands, so these are channels
 //!   within a few sockets ([`carriers`]).
+//!
+//! All of them share one window of [`credit`].
 
 mod carriers;
+mod credit;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use quorate_client::{
     CurveTransport, NodeConnection, PlainNodeTransport, Transport, TransportError,
 };
 use quorate_gateway::acting_for::ActingFor;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::local_connections::LocalConnection;
 use quorate_gateway::negotiation::offer_revision;
@@ -27,9 +31,10 @@ use quorate_raft::types::NodeId;
 use tokio::time::timeout;
 
 use self::carriers::Carriers;
+use self::credit::{Framing, OwedCredit, Window};
 use crate::cluster::Cluster;
 
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) const NO_LEADER: &str = "the cluster has no leader";
 
 type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
@@ -37,9 +42,10 @@ type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 #[derive(Debug)]
 pub(crate) struct LeaderLink {
     pub(crate) cluster: Cluster,
+    window: Window,
     /// The sockets that the channels of streams share.
     carriers: Arc<Carriers>,
-    /// The connection for the commands and queries of each client.
+    /// The connection for the commands of each client.
     calls: Mutex<BTreeMap<ActingFor, ToLeader>>,
     /// Held while a connection for calls is opened. Otherwise each request that has waited for a new leader would open
     /// one of its own.
@@ -61,17 +67,20 @@ impl ToLeader {
 
 impl LeaderLink {
     /// The channels use at most `sockets_max` sockets.
-    pub(crate) fn new(cluster: &Cluster, sockets_max: usize) -> Arc<Self> {
+    pub(crate) fn new(cluster: &Cluster, budget: &AnswerBudget, sockets_max: usize) -> Arc<Self> {
+        let window = Window { node: cluster.local_node.name().node, budget: budget.clone() };
         let for_sockets = cluster.clone();
         let for_leader = cluster.clone();
         let carriers = Carriers::new(
             Box::new(move |endpoint| open_socket(&for_sockets, endpoint)),
             Box::new(move || for_leader.leader()),
+            window.clone(),
             cluster.driver.clone(),
             sockets_max,
         );
         Arc::new(Self {
             cluster: cluster.clone(),
+            window,
             carriers,
             calls: Mutex::default(),
             connecting: tokio::sync::Mutex::new(()),
@@ -83,7 +92,7 @@ impl LeaderLink {
         SessionTransport { link: Arc::clone(self), client: client.clone() }
     }
 
-    /// Returns the connection for the commands and queries of `client`, or the reason why there is none.
+    /// Returns the connection for the commands of `client`, or the reason why there is none.
     pub(crate) async fn for_calls(
         &self,
         client: &ActingFor,
@@ -120,7 +129,7 @@ impl LeaderLink {
             return Err(LEADER_CHANGING.to_owned());
         }
         let endpoint = self.cluster.consensus.client_address(leader).ok_or(NO_LEADER)?;
-        let node_connection = match &self.cluster.local_connections {
+        let mut node_connection = match &self.cluster.local_connections {
             Some(local) if leadership.is_leader => {
                 // Appear to the gateway as a socket of this node would: with the key of a node, or with none.
                 let caller = if self.cluster.key.is_some() { Some(Caller::node()) } else { None };
@@ -129,17 +138,38 @@ impl LeaderLink {
             }
             _ => open_socket(&self.cluster, endpoint).await.map_err(|error| error.to_string())?,
         };
+        let owed = self.window.join(&mut node_connection, Framing::Whole).await.ok_or(ENDED)?;
         self.act_for(client, &node_connection).await;
         // Tell the leader which revision of the protocol this node knows.
         node_connection.outgoing.send(offer_revision()).await.map_err(|_| ENDED)?;
-        let (connection, reader) = CallConnection::new(node_connection);
-        self.cluster.driver.task(reader);
-        let connection = Arc::new(connection);
+        let connection = Arc::new(self.start_reading(node_connection, Arc::new(owed)));
         let mut calls = self.calls.lock();
         // Forget the connections that have ended, or that lead to an earlier leader.
         calls.retain(|_, other| other.reaches(leader));
         calls.insert(client.clone(), ToLeader { leader, connection: Arc::clone(&connection) });
         Ok(connection)
+    }
+
+    /// Starts the task that reads the responses, and returns their credit.
+    fn start_reading(&self, connection: NodeConnection, owed: Arc<OwedCredit>) -> CallConnection {
+        let to_leader = connection.outgoing.clone();
+        let for_reader = Arc::clone(&owed);
+        let (connection, reader) =
+            CallConnection::observed(connection, move |frame| for_reader.count(frame));
+        self.cluster.driver.task(async move {
+            let returning = async {
+                loop {
+                    // If the connection has ended, the reader notices that, and fails the waiting calls.
+                    let _ = to_leader.send(owed.next_return().await).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = reader => {}
+                _ = returning => {}
+            }
+        });
+        connection
     }
 
     /// Tells the leader for which client this node uses a connection. Does nothing without encryption, because clients

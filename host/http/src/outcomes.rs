@@ -13,6 +13,9 @@ use crate::problem::{Applied, MODULE_TRAPPED, Problem};
 use crate::sender::Sender;
 use crate::sequences;
 
+pub(crate) const NO_MODULE: &str = "the cluster has no module yet";
+pub(crate) const BUSY: &str = "the node is busy";
+
 /// Returns the JSON of the answer to a query that has run over the data at the log entry `index`.
 pub(crate) async fn answer_json(
     cluster: &Cluster,
@@ -88,11 +91,9 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         Outcome::Forbidden => {
             Problem::not_allowed("the client has no right to do this").with_new_reason(true)
         }
-        Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
-        // If the leader answers `Migrating`, `attempts.rs` tries again. So this outcome arrives here only from a query
-        // that this node has run itself, in a new partition whose split has not ended.
+        Outcome::NoModule => Problem::unavailable(NO_MODULE),
         Outcome::Migrating => Problem::unavailable(SPLITTING),
-        Outcome::Overloaded { .. } => Problem::unavailable("the node is busy"),
+        Outcome::Overloaded { .. } => Problem::unavailable(BUSY),
         Outcome::TooManyKeys { .. } => {
             Problem::unavailable("the cluster has no room for more idempotency keys")
         }

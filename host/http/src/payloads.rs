@@ -6,18 +6,17 @@
 mod refusals;
 mod time_units;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use quorate_client::ServerRequest;
 use quorate_core::module::{Export, ModuleHash, PayloadKind};
 use quorate_core::records::Activation;
-use quorate_core::{query, stored_modules};
+use quorate_core::stored_modules;
 use quorate_gateway::converter::ConversionError;
 use quorate_layout::calls::is_reserved;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::{RequestId, SessionId};
 use quorate_schema::Schema;
 use quorate_storage::state::AppliedView;
 use serde_json::Value;
@@ -33,12 +32,12 @@ use crate::visitors::Visitors;
 /// Backoff before a busy node tries again to convert a payload to JSON.
 const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A request cannot be encoded, or the leader has not answered it.
+/// A request cannot be encoded, or has got no answer.
 #[derive(Debug)]
 pub(crate) enum RequestError {
     /// A later attempt may succeed. The string is the reason.
     NotNow(String),
-    /// The request is wrong.
+    /// The request is wrong, or must go to a different node.
     Refused(Problem),
 }
 
@@ -161,8 +160,18 @@ fn is_empty_object(json: &str) -> bool {
     inside.is_some_and(|inside| inside.trim().is_empty())
 }
 
+/// Replaces line breaks with spaces. This changes no value, because JSON escapes the line breaks within strings.
+pub(crate) fn on_one_line(json: &str) -> Cow<'_, str> {
+    let json = json.trim();
+    if json.contains('\n') || json.contains('\r') {
+        json.replace(['\n', '\r'], " ").into()
+    } else {
+        json.into()
+    }
+}
+
 impl Cluster {
-    /// Like [`Cluster::encode`], but for a request that goes to the leader. This node may still have an older module,
+    /// Like [`Cluster::encode`], but for a command, which goes to the leader. This node may still have an older module,
     /// which refuses a request that the leader's module accepts. So after a refusal, the node waits until it has the
     /// leader's module, and tries again.
     pub(crate) async fn encode_for_leader(
@@ -183,17 +192,6 @@ impl Cluster {
         };
         self.check_partition_key_for_leader(encoded.module, request).await?;
         Ok(encoded)
-    }
-
-    /// Returns true if `module` was active at the entry `index`, which this node has applied.
-    pub(crate) fn was_active(&self, module: ModuleHash, index: u64) -> bool {
-        let view = self.state.view();
-        match self.converter.active_module(&view) {
-            Ok(active) if active.module.index <= index => active.module.hash == module,
-            // The current module was activated after `index`, so search the history.
-            _ => stored_modules::activations(&*view)
-                .is_ok_and(|all| stored_modules::active_module_at(&all, index) == Some(module)),
-        }
     }
 
     /// Encodes a request for the module that is active on this node.
@@ -273,13 +271,13 @@ impl Cluster {
         }
     }
 
-    /// Returns the JSON of a request to a session. An earlier module may have sent it.
+    /// Returns the JSON of a request to a session. An earlier module may have sent it, at the time `created_us`. That is
+    /// `None` if this node has not applied the request yet, and so no later activation either.
     pub(crate) async fn decode_request(
         &self,
-        session: SessionId,
-        request: &ServerRequest,
+        payload: &[u8],
+        created_us: Option<u64>,
     ) -> Result<String, ConversionError> {
-        let payload = request.payload.as_slice();
         let decode_at = |index| self.decode(PayloadKind::Request, payload.to_vec(), index);
         // A typed job is of use only if the active module knows it.
         if is_reserved(payload) {
@@ -289,36 +287,31 @@ impl Cluster {
         let is_json = self.converter.active_module(&view)?.module.manifest.codec == "json";
         drop(view);
         let as_json = serde_json::from_slice::<&RawValue>(payload).ok();
-        let as_json = as_json.map(|json| json.get().replace(['\r', '\n'], " "));
+        let as_json = as_json.map(RawValue::get);
         if is_json && let Some(json) = as_json {
             // The active module fills in new fields. If it refuses the request, the reader may still know the old form.
             return match decode_at(None).await {
-                Err(ConversionError::Refused(_)) => Ok(json),
+                Err(ConversionError::Refused(_)) => Ok(json.to_owned()),
                 result => result,
             };
         }
         // Binary payloads have no names, so a different module could misread them without any error.
-        match (self.activation_of_sender(session, request.id)?, as_json) {
+        let sender = created_us.map(|time_us| self.activation_of_sender(time_us)).transpose()?;
+        match (sender, as_json) {
             // The cluster keeps only the senders of binary requests.
-            (Some((_, sender)), Some(json)) if sender.manifest.codec == "json" => Ok(json),
+            (Some((_, sender)), Some(json)) if sender.manifest.codec == "json" => {
+                Ok(json.to_owned())
+            }
             (sender, _) => decode_at(sender.map(|(index, _)| index)).await,
         }
     }
 
-    /// Returns the activation of the module that sent a request, with its log index. Returns `None` if this node has not
-    /// applied the request yet, and so no later activation either.
-    fn activation_of_sender(
-        &self,
-        session: SessionId,
-        id: RequestId,
-    ) -> Result<Option<(u64, Activation)>, ConversionError> {
-        let view = self.state.view();
-        let stored = query::outbox(&*view, session, id, 1, usize::MAX)?;
-        let Some(stored) = stored.first().filter(|stored| stored.id == id) else { return Ok(None) };
-        let mut activations = stored_modules::activations(&*view)?;
+    /// Returns the activation of the module that sent a request at this time, with its log index.
+    fn activation_of_sender(&self, created_us: u64) -> Result<(u64, Activation), ConversionError> {
+        let mut activations = stored_modules::activations(&*self.state.view())?;
         // A release before 0.1.5 may have forgotten the activation. The index 0 precedes all that are left.
-        let position = stored_modules::position_of_sender(&activations, stored.created_us);
-        Ok(Some(activations.swap_remove(position.ok_or(ConversionError::Forgotten(0))?)))
+        let position = stored_modules::position_of_sender(&activations, created_us);
+        Ok(activations.swap_remove(position.ok_or(ConversionError::Forgotten(0))?))
     }
 
     /// Describes the active module, as in `counter 1.2.0`.

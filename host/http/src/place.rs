@@ -115,7 +115,7 @@ impl Cluster {
             if let Some(reason) = self.lost_majority() {
                 return Err(RequestError::NotNow(reason));
             }
-            let catching_up = Box::pin(timeout(CATCH_UP_TIME_MAX, self.live_queries.catch_up()));
+            let catching_up = Box::pin(timeout(CATCH_UP_TIME_MAX, self.read_index.catch_up()));
             catching_up.await.map_err(|_| RequestError::NotNow(CUT_OFF.to_owned()))?;
         }
         self.check_partition_key(&self.state.view(), module, request).await

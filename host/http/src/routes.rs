@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
 use quorate_gateway::answer_budget::Reader;
 
-use crate::api::Api;
+use crate::api::{Api, StartedApi};
 use crate::limits::RequestPermits;
 use crate::place::NamedPlace;
 use crate::problem::Problem;
@@ -182,10 +182,11 @@ pub(crate) async fn dispatch(
     if !route.accepts(&head.method) {
         return Ok(method_not_allowed(route));
     }
-    if let Ok(started) = api.started()
-        && let Some(reason) = &*started.cluster.old_members.borrow()
-    {
-        return Err(Problem::unavailable(reason));
+    if let Ok(StartedApi { cluster, .. }) = api.started() {
+        cluster.check_not_failed()?;
+        if let Some(reason) = &*cluster.old_members.borrow() {
+            return Err(Problem::unavailable(reason));
+        }
     }
     let name = path.decoded_name()?;
     let place = NamedPlace::read(&head.headers)?;

@@ -80,6 +80,12 @@ impl Sender {
         }
     }
 
+    /// Returns the public key of a client that has one.
+    pub(crate) fn key(&self) -> Option<[u8; 32]> {
+        let Self::Client(client) = self else { return None };
+        client.caller.as_ref()?.key
+    }
+
     /// Returns the name under which this node talks to the leader for this sender. Each name has its own connection.
     pub(crate) fn acting_for(&self) -> ActingFor {
         match self {
@@ -91,7 +97,7 @@ impl Sender {
                 // No client has a dot in its name, so this name cannot be that of a client.
                 ActingFor { name: format!("quorate.users-{number}"), key: None }
             }
-            Self::Visitor(_) => unreachable!("the queries of visitors never go to the leader"),
+            Self::Visitor(_) => unreachable!("visitors have no right to send commands"),
         }
     }
 

@@ -8,11 +8,12 @@
 //! In the code, `client` is the identity of the reader, an [`ApiClient`]. `session` is the [`Client`] with which this
 //! node holds the reader's session.
 //!
-//! This file opens and closes sessions. `streams/events.rs` sends the events, and `streams/acknowledgements.rs` serves
-//! `/v1/ack`. `streams/deadline.rs` tells a reader how long its session lasts.
+//! This file opens and closes sessions. `streams/events.rs` sends the events that `streams/event_texts.rs` converts.
+//! `streams/acknowledgements.rs` serves `/v1/ack`, and `streams/deadline.rs` tells a reader how long its session lasts.
 
 mod acknowledgements;
 mod deadline;
+mod event_texts;
 mod events;
 
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ use tokio::sync::Semaphore;
 use self::acknowledgements::AcknowledgedStreams;
 pub(crate) use self::acknowledgements::acknowledge;
 pub(crate) use self::deadline::deadline;
+use self::event_texts::SharedTexts;
 use self::events::{EventId, EventStream};
 use crate::api::{Api, StartedApi};
 use crate::attempts::BEHIND;
@@ -68,6 +70,7 @@ pub(crate) struct Streams {
     permits: Arc<Semaphore>,
     /// Has [`CONVERSIONS_MAX`] permits.
     pub(crate) conversions: Semaphore,
+    shared_texts: SharedTexts,
     /// The streams whose readers acknowledge the events themselves, at `/v1/ack`.
     acknowledged: AcknowledgedStreams,
 }
@@ -77,6 +80,7 @@ impl Streams {
         Self {
             permits: Arc::new(Semaphore::new(limits.streams)),
             conversions: Semaphore::new(CONVERSIONS_MAX),
+            shared_texts: SharedTexts::default(),
             acknowledged: AcknowledgedStreams::default(),
         }
     }
@@ -223,6 +227,7 @@ pub(crate) async fn open(
     let secret = hex::encode(secret.0);
     let events = EventStream {
         api: Arc::clone(&api),
+        reader,
         client,
         clients_changed: api.clients_changed(),
         id,
@@ -237,7 +242,7 @@ pub(crate) async fn open(
     // A reader that has sent no command needs the header `Quorate-Session` at once, to send commands in that session.
     // Some proxies hold the headers back until the body begins, so the body then begins with an empty SSE comment.
     let needs_greeting = !options.has_command;
-    let mut response = events.into_sse(needs_greeting, reader);
+    let mut response = events.into_sse(needs_greeting);
     if let Ok(claim) = HeaderValue::try_from(format!("{id}:{secret}")) {
         response.headers_mut().insert(SESSION_HEADER, claim);
     }

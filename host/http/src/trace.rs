@@ -2,7 +2,6 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use quorate_core::function::FunctionKind;
-use quorate_gateway::module_queries::QueryRequest;
 use quorate_gateway::monitor::{CallEnd, CallEntry, CallOrigin, EndedCall, RequestName};
 use quorate_protocol::v2::TraceId;
 use quorate_runtime::drive::{Driver, Instant};
@@ -25,11 +24,6 @@ impl Trace {
         let generate =
             || TraceId::new(&hex::encode(driver.random::<16>())).expect("digits are visible");
         Self { id: id_in(headers).unwrap_or_else(generate), began: driver.now() }
-    }
-
-    pub(crate) fn of_query(&self) -> QueryRequest {
-        let name = Some(RequestName::Http(self.id.clone()));
-        QueryRequest { session: None, name, arrived_at: Some(self.began) }
     }
 
     /// Logs the failure of the call at `path`, unless the node that has run the module has done so.

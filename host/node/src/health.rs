@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use crate::context::NodeContext;
 use crate::stalls::{self, Activity, Stall};
 use crate::tasks::members::NOBODY;
-pub(crate) use read_index::{catch_up, learn_time, prove_current};
+pub(crate) use read_index::{catch_up, prove_current, shared_rounds};
 pub(crate) use reporting::report;
 
 /// Observations that background tasks record for the verdict and the status.

@@ -18,6 +18,7 @@ use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::EPOCH_TICK;
 use quorate_gateway::zmtp_client_socket::{self, ZmtpClientSocket};
 use quorate_http::{Cluster, ClusterKey};
+use quorate_raft::NodeFailure;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tcp::TcpTransport;
 use quorate_raft::network::{Caller, Refused, Service};
@@ -176,10 +177,12 @@ impl Node {
         let find_caller = Box::new(move |key: &PublicKey| curve.as_ref()?.borrow().caller(key));
         let forwarding =
             zmtp_client_socket::forward(zmtp_server, connection_events, event_sender, find_caller);
+        let failure = Arc::clone(group.failure());
         let mut tasks = vec![
             peer_task,
             driver.task(forwarding),
             driver.task(tick_epochs(driver.clone(), engine, stopping.clone())),
+            driver.task(stop_http_at_failure(failure, stop_http.clone(), stopping.clone())),
         ];
         if let Some(proxy) = proxy {
             tasks.push(start_leader_proxy(proxy, &group, &driver, stopping));
@@ -294,6 +297,20 @@ impl Node {
     }
 }
 
+/// Sends the readers of a failed node to other nodes, because its process may go on for a long time.
+async fn stop_http_at_failure(
+    failure: Arc<NodeFailure>,
+    stop_http: watch::Sender<bool>,
+    mut stopping: watch::Receiver<bool>,
+) {
+    tokio::select! {
+        _ = failure.wait() => {
+            stop_http.send_replace(true);
+        }
+        _ = stopping.wait_for(|stopping| *stopping) => {}
+    }
+}
+
 /// Starts the task that forwards each connection of the proxy to the client port of the current leader.
 fn start_leader_proxy(
     proxy: LeaderProxy,
@@ -326,9 +343,12 @@ fn cluster_for_http(
         consensus: group.consensus().clone(),
         converter: group.converter().clone(),
         queries: group.queries().clone(),
+        gateway: group.gateway().clone(),
+        read_index: group.read_index().clone(),
         live_queries: group.live_queries().clone(),
         state: group.state().clone(),
         apply_status: Arc::clone(group.apply_status()),
+        failure: Arc::clone(group.failure()),
         lost_majority: group.lost_majority(),
         old_members: group.old_members(),
         schemas: quorate_http::SchemaCache::default(),

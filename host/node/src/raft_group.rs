@@ -20,6 +20,7 @@ use quorate_gateway::genesis::Genesis;
 use quorate_gateway::live_queries::{LiveQueries, LiveQueryDeps};
 use quorate_gateway::module_queries::Queries;
 use quorate_gateway::monitor::CallMonitor;
+use quorate_gateway::read_index::ReadIndex;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::{ApplyLoopHandle, ApplyStatus};
@@ -75,6 +76,7 @@ pub struct RaftGroup {
     access: FollowedAccess,
     queries: Queries,
     monitor: CallMonitor,
+    read_index: ReadIndex,
     live_queries: LiveQueries,
     gateway: GatewayHandle,
     module_manager: ModuleManager,
@@ -143,7 +145,6 @@ impl RaftGroup {
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
             .describing(node.local_node.clone())
             .counted_in(monitor.clone());
-        let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         // The upgrader turns on the behaviour of a new release, its *feature level*, once all nodes support it.
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let deps = gateway_deps(
@@ -156,13 +157,24 @@ impl RaftGroup {
             genesis,
         );
         let (gateway, gateway_handle, admin_requests) = Gateway::new(deps);
+        let (read_index, read_index_task) =
+            health::shared_rounds(node.clone(), gateway_handle.clone());
+        let (live_queries, live_query_task) =
+            live_queries(&node, queries.clone(), read_index.clone());
 
         // The part that serves deployments.
         let module_manager =
             module_manager(&node, &gateway_handle, &engine, &queries, &loader, module_log);
         let history = module_manager.history();
-        let peer_service =
-            peer_service(&members, formation.clone(), loader.clone(), history, peers.hurried);
+        let peer_service = peer_service(
+            &members,
+            &gateway_handle,
+            queries.clone(),
+            formation.clone(),
+            loader.clone(),
+            history,
+            peers.hurried,
+        );
 
         // The background tasks. `stop_tasks` ends them.
         let maintenance = Maintenance {
@@ -181,6 +193,7 @@ impl RaftGroup {
             driver.task(loader.run()),
             driver.task(module_manager.history().follow(driver.clone())),
             driver.named_task("quorate-gateway", gateway.run(client_events, admin_requests)),
+            driver.task(read_index_task),
             driver.task(live_query_task),
             driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), module_manager.clone())),
@@ -216,6 +229,7 @@ impl RaftGroup {
             access,
             queries,
             monitor,
+            read_index,
             live_queries,
             gateway: gateway_handle,
             module_manager,
@@ -326,6 +340,10 @@ impl RaftGroup {
 
     pub fn monitor(&self) -> &CallMonitor {
         &self.monitor
+    }
+
+    pub fn read_index(&self) -> &ReadIndex {
+        &self.read_index
     }
 
     pub fn live_queries(&self) -> &LiveQueries {
@@ -532,28 +550,27 @@ fn module_manager(
 }
 
 /// Returns the handle for subscribing to live queries, and the task that runs them.
-fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture<'static, ()>) {
-    let deps = LiveQueryDeps {
+fn live_queries(
+    node: &NodeContext,
+    queries: Queries,
+    read_index: ReadIndex,
+) -> (LiveQueries, BoxFuture<'static, ()>) {
+    LiveQueries::new(LiveQueryDeps {
         driver: node.driver.clone(),
         state: node.state.clone(),
         apply_status: Arc::clone(&node.apply_status),
         queries,
+        read_index,
         metrics: Arc::clone(&node.metrics),
-    };
-    let node = node.clone();
-    let catch_up = move || -> BoxFuture<'static, bool> {
-        let node = node.clone();
-        Box::pin(async move {
-            let (caught_up, ()) = tokio::join!(health::catch_up(&node), health::learn_time(&node));
-            caught_up.is_ok()
-        })
-    };
-    LiveQueries::new(deps, Box::new(catch_up))
+        bytes_max: node.settings.tuning.live_query_bytes,
+    })
 }
 
 /// Returns the service that answers the calls of other nodes.
 fn peer_service(
     members: &Members,
+    gateway: &GatewayHandle,
+    queries: Queries,
     formation: Formation,
     loader: Loader,
     history: Arc<History>,
@@ -576,6 +593,7 @@ fn peer_service(
             history.expect_deployment();
             loader.readiness(hash)
         }),
+        recent_queries: Arc::new(move || queries.recent()),
         take_seat: Arc::new(move |request| {
             let members = members_for_seats.clone();
             Box::pin(async move { members.seat(request).await })
@@ -587,6 +605,7 @@ fn peer_service(
         }),
         may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),
+        is_serving: gateway.watch_serving(),
         fitness: node.stalls.fitness.subscribe(),
         timing: settings.timing,
         driver: node.driver.clone(),

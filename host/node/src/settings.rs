@@ -145,6 +145,8 @@ pub struct Tuning {
     pub seat_silence: Duration,
     /// Memory for the earlier values of changed rows, which make a rollback quick.
     pub rollback_bytes: usize,
+    /// Memory for the live queries of clients and users. Visitors get as much again.
+    pub live_query_bytes: usize,
     pub log: log::Config,
     pub state: state::Options,
 }
@@ -158,6 +160,7 @@ impl Default for Tuning {
             consistency_check_bytes: 64 << 20,
             seat_silence: SEAT_SILENCE,
             rollback_bytes: 64 << 20,
+            live_query_bytes: 128 << 20,
             log: log::Config::default(),
             state: state::Options::default(),
         }

@@ -40,6 +40,7 @@ mod leader_loss;
 mod levels;
 mod module;
 mod progress;
+mod recent_queries;
 #[cfg(test)]
 mod release_test;
 mod seat;
@@ -52,6 +53,7 @@ pub(super) use leader_loss::LeaderLoss;
 pub(super) use levels::{decode_levels, encode_levels};
 pub use module::{Readiness, ask_ready, asked_ready};
 pub use progress::{LARGE_ANSWER_BYTES, ProgressReport};
+pub(super) use recent_queries::{decode_queries, encode_queries};
 pub use seat::{SeatAnswer, SeatRequest};
 pub use snapshot::{SnapshotAnswer, SnapshotBegin, SnapshotChunk};
 
@@ -121,10 +123,15 @@ pub enum Kind {
     /// Asks a voter whether it [can elect](crate::network::giving_way::Fitness::can_elect) a successor of its leader.
     /// The answer is one byte, 1 for yes.
     CanElect = 27,
+    /// Asks for the answers of [`Kind::ReadIndex`] and [`Kind::Time`] together, in this order. Only a leader that serves
+    /// clients answers.
+    TimedRead = 28,
+    /// Asks for a sample of the queries that a node has recently run, which a dry run repeats.
+    RecentQueries = 29,
 }
 
 impl Kind {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 25] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -148,6 +155,8 @@ impl Kind {
         Self::LargeAnswer,
         Self::Time,
         Self::CanElect,
+        Self::TimedRead,
+        Self::RecentQueries,
     ];
 }
 

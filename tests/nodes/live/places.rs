@@ -21,9 +21,8 @@ use serde_json::{Value, json};
 
 use super::{ANN, Api, follower};
 use crate::backups::call;
-use crate::memory::{Cluster, creation, limits, linearizable_query};
+use crate::memory::{Cluster, ToNodes, creation, limits, linearizable_query};
 use crate::modules::leader;
-use crate::splits::fixture::ToNodes;
 
 const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
@@ -176,11 +175,15 @@ async fn node_that_lags_behind_the_place_forwards_no_call_without_a_partition_ke
     // The node misses the place, but still reaches the leader's client port. A forwarded command would get 504.
     cluster.network.isolate(node);
     call(&cluster, PLACE).await;
-    assert_eq!(api.open("/v1/call/a", "", "").await.status, 503);
+    for path in ["/v1/call/a", "/v1/query/a"] {
+        assert_eq!(api.open(path, "", "").await.status, 503, "{path}");
+    }
 
     cluster.network.heal();
     cluster.wait_until_equal().await;
-    assert_eq!(api.open("/v1/call/a", "", "").await.status, 412);
+    for path in ["/v1/call/a", "/v1/query/a"] {
+        assert_eq!(api.open(path, "", "").await.status, 412, "{path}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Tests live queries whose answers depend on the time. The three nodes are in memory.
+//! Tests queries and live queries whose answers depend on the time. The three nodes are in memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +66,22 @@ async fn answer_follows_the_clusters_time_on_a_follower_with_a_wrong_clock() {
             let late_us = leader.driver.wall_us() % 10_000_000;
             assert!(late_us < 1_500_000, "{late_us} µs");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn query_sees_the_clusters_time_on_a_follower_with_a_wrong_clock() {
+    for path in ["/v1/query/t", "/v1/query/t?stale"] {
+        let cluster = start(true).await;
+        let leader = &cluster.hosts[&cluster.leader().await];
+        let host = follower(&cluster).await;
+        host.driver.shift_wall_clock(50_000_000);
+        // The time of the newest entry is long past.
+        sleep(Duration::from_secs(30)).await;
+        let api = Api::of(host);
+        // `problem` reads any JSON body, which here is the answer.
+        let answer = api.open(path, "", "").await.problem().await.unwrap();
+        assert_eq!(answer, leader.driver.wall_us() / 10_000_000 % 10, "{path}");
     }
 }
 

@@ -105,7 +105,7 @@ async fn visitors_have_their_own_memory() {
     let host = follower(&cluster).await;
     let live = host.group.live_queries();
     let now = host.driver.now();
-    live.catch_up().await;
+    host.group.read_index().catch_up().await;
 
     // Use up the 64 MiB of memory for visitors: reserve 1 MiB for one query of a new visitor, until that fails. A
     // `Share` accounts for the memory of one subscriber.

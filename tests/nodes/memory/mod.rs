@@ -12,6 +12,7 @@ mod faults;
 mod network;
 pub mod start;
 pub mod steps;
+mod to_nodes;
 mod transport;
 pub mod version_1;
 
@@ -45,6 +46,7 @@ use faults::FaultyModules;
 pub use faults::ModuleFaults;
 pub use network::{LinkFaults, Listener, Network, Party};
 pub use start::{NodeSetup, admin_address, client_endpoint, node_name};
+pub use to_nodes::ToNodes;
 
 pub const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 

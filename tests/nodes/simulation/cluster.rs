@@ -699,6 +699,7 @@ fn tuning() -> Tuning {
         consistency_check_bytes: 16 << 10,
         seat_silence: Duration::from_secs(2),
         rollback_bytes: 1 << 20,
+        live_query_bytes: 64 << 20,
         log: log::Config {
             tail_bytes: 8 << 10,
             unsynced_bytes_max: 64 << 10,

@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 69] = [
+const REQUIRED: [(&str, u64); 70] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -47,6 +47,7 @@ const REQUIRED: [(&str, u64); 69] = [
     ("http: gathered command applied", 500),
     ("http: given up after attempts without effect", 20),
     ("http: numbered command applied", 500),
+    ("http: query answered", 1_000),
     ("http: session ended", 5),
     ("http: stream continued", 200),
     ("memtables at their limit", 1),

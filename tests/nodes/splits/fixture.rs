@@ -8,8 +8,7 @@
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
-use quorate_client::{Client, ClientBuilder, NodeConnection, Transport, TransportError};
+use quorate_client::{Client, ClientBuilder};
 use quorate_core::split::moves::{Goal, Halves, Move, Next, next_moves};
 use quorate_core::split::{self, Phase, Role, SplitAction, SplitId, SplitOperation, SplitPlan};
 use quorate_core::stored_modules::hash_of;
@@ -18,9 +17,9 @@ use quorate_http::SimulatedApi;
 use quorate_tests::events::Events;
 use serde_json::Value;
 use tokio::io::DuplexStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
-use crate::memory::{ClientConnection, Cluster, Host, NODES, Network, client_endpoint, limits};
+use crate::memory::{Cluster, Host, NODES, Network, ToNodes, client_endpoint, limits};
 use crate::modules::{at_leader, leader};
 
 /// The id of the split, which is arbitrary.
@@ -168,46 +167,6 @@ pub(super) fn phase_of(host: &Host) -> Option<Phase> {
 /// Returns the builder of a Rust client of the cluster.
 pub(super) fn client_builder(cluster: &Cluster) -> ClientBuilder {
     Client::builder((1..=NODES).map(client_endpoint)).transport(ToNodes(cluster.network.clone()))
-}
-
-/// Connects to the client ports of a cluster in memory.
-pub(crate) struct ToNodes(pub(crate) Network);
-
-impl Transport for ToNodes {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        let node = (1..=NODES).find(|node| client_endpoint(*node) == endpoint).unwrap();
-        let port = self.0.node(node).unwrap().clients;
-        Box::pin(async move {
-            let (outgoing, requests) = mpsc::channel(16);
-            let (responses, incoming) = mpsc::channel(16);
-            tokio::spawn(pass_frames(port.connect_as(None).await, requests, responses));
-            Ok(NodeConnection { outgoing, incoming })
-        })
-    }
-}
-
-/// Passes frames in both directions, until one side closes the connection.
-async fn pass_frames(
-    mut node: ClientConnection,
-    mut requests: mpsc::Receiver<Vec<u8>>,
-    responses: mpsc::Sender<Vec<u8>>,
-) {
-    loop {
-        tokio::select! {
-            biased;
-            request = requests.recv() => match request {
-                Some(frame) => node.send_frame(frame).await,
-                None => return node.disconnect().await,
-            },
-            response = node.frame() => match response {
-                Some(frame) => drop(responses.send(frame.to_vec()).await),
-                None => return,
-            },
-        }
-    }
 }
 
 /// The HTTP API of one node. `of` chooses a follower.

@@ -183,6 +183,7 @@ impl CompiledCandidate<'_> {
     pub(super) async fn repeat_on_newest_state(
         &self,
         mut comparison: ReplayComparison<'_>,
+        recent_queries: &[Vec<u8>],
         deadline: Instant,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
@@ -192,9 +193,9 @@ impl CompiledCandidate<'_> {
             comparison.report_ended_sessions(report)?;
         }
         self.repeat_recent_operations(&mut comparison, deadline, report).await?;
-        for query in self.deps.queries.recent() {
+        for query in recent_queries {
             if self.has_time(deadline, report) {
-                comparison.compare_query(&query, report);
+                comparison.compare_query(query, report);
             }
         }
         if keeps_data {

@@ -55,6 +55,7 @@ impl Test {
             now: self.now,
             refuses_growth: false,
             is_paused: &|_| Some(false),
+            response_sizes: &AnswerSizes::default(),
             has_room: &|_, _| true,
         };
         self.batcher.next_entry(&rules)
@@ -116,6 +117,7 @@ fn marker_of_a_paused_command_stands_directly_before_it() {
         now: test.now,
         refuses_growth: true,
         is_paused: &|_| Some(true),
+        response_sizes: &AnswerSizes::default(),
         has_room: &|_, _| true,
     };
     let operations = test.batcher.next_entry(&rules).unwrap().operations;

@@ -12,9 +12,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_runtime::drive::Instant;
 
-/// Limit of the memory in a [`Lane`]: the payloads of the queries, the ranges of keys that they have read, and their
-/// unsent answers. The share of a client may use all of this memory.
-const BYTES_MAX: usize = 64 << 20;
 /// Limit for the share of one user or visitor.
 const USER_BYTES_MAX: usize = 4 << 20;
 /// Each query may reserve this much memory even beyond the limits. A subscription ends if it cannot reserve memory, so
@@ -62,8 +59,9 @@ struct TimeUsage {
 }
 
 impl Share {
+    /// A client may use all memory of its lane.
     pub fn of_client(now: Instant) -> Self {
-        Self::new(Lane::ClientsAndUsers, BYTES_MAX, now)
+        Self::new(Lane::ClientsAndUsers, usize::MAX, now)
     }
 
     pub fn of_user(now: Instant) -> Self {
@@ -118,9 +116,13 @@ impl Share {
     }
 }
 
-/// The memory of all shares, by [`Lane`].
-#[derive(Debug, Default)]
-pub(super) struct MemoryBudget([Arc<AtomicUsize>; 2]);
+/// The memory of all shares: the payloads of the queries, the ranges of keys that they have read, and their unsent answers.
+#[derive(Debug)]
+pub(super) struct MemoryBudget {
+    by_lane: [Arc<AtomicUsize>; 2],
+    /// The limit of each [`Lane`].
+    bytes_max: usize,
+}
 
 /// Bytes that count as used until this is dropped.
 #[derive(Debug)]
@@ -131,6 +133,10 @@ pub struct Reservation {
 }
 
 impl MemoryBudget {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { by_lane: Default::default(), bytes_max }
+    }
+
     /// Reserves `bytes` for the data of this number of queries. Returns `None` if there is no room.
     pub(super) fn reserve(
         &self,
@@ -138,12 +144,12 @@ impl MemoryBudget {
         bytes: usize,
         queries: usize,
     ) -> Option<Reservation> {
-        let of_lane = &self.0[share.lane() as usize];
+        let of_lane = &self.by_lane[share.lane() as usize];
         // Count the bytes first, and check the limits afterwards, so that no lock is needed.
         let total = of_lane.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let own = share.0.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let reservation = Reservation { total: Arc::clone(of_lane), share: share.clone(), bytes };
-        let has_room = total <= BYTES_MAX && own <= share.0.bytes_max;
+        let has_room = total <= self.bytes_max && own <= share.0.bytes_max;
         let is_small = bytes <= queries * SMALL_BYTES;
         // A refused reservation is dropped, which returns its bytes.
         if has_room || is_small { Some(reservation) } else { None }

@@ -8,9 +8,9 @@
 //! the frames of a new channel wait until this node knows a leader. Also, only a few channels may be *opening* at a
 //! time, which lasts until their first answer.
 //!
-//! Each carrier has a task. It connects, offers channels, and then copies frames in both directions. It ends with its
-//! last channel, with its socket, or when a different node leads. A channel whose carrier ends is simply closed,
-//! and its client connects again.
+//! Each carrier has a task. It connects, offers channels, joins the link, and then copies frames in both directions. It
+//! ends with its last channel, with its socket, or when a different node leads. A channel whose carrier ends is simply
+//! closed, and its client connects again.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use quorate_client::NodeConnection;
 use quorate_client::sessionless::ANSWER_TIME_MAX;
 use quorate_gateway::channels::{CHANNELS_MAX, ChannelFrame};
+use quorate_gateway::links::LINK_CHANNEL;
 use quorate_gateway::negotiation::{CHANNELS_ACCEPTED, offer_channels};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_zmtp::RateLimit;
@@ -30,7 +31,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::Connecting;
+use super::credit::{Framing, OwedCredit, Window};
 
+/// One channel of each carrier belongs to the link.
+const STREAMS_MAX: usize = CHANNELS_MAX - 1;
 /// Limit for the channels that wait for their first answer.
 const OPENING_MAX: usize = 128;
 /// Interval at which a task looks for a new leader. Also the backoff after a failed connection.
@@ -47,6 +51,7 @@ type LeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 pub(super) struct Carriers {
     open_socket: OpenSocket,
     leader: LeaderAddress,
+    window: Window,
     driver: Driver,
     /// One permit for each opening channel.
     opening: Arc<Semaphore>,
@@ -102,12 +107,14 @@ impl Carriers {
     pub(super) fn new(
         open_socket: OpenSocket,
         leader: LeaderAddress,
+        window: Window,
         driver: Driver,
         sockets_max: usize,
     ) -> Arc<Self> {
         Arc::new(Self {
             open_socket,
             leader,
+            window,
             log_limit: RateLimit::new(1, driver.now()),
             driver,
             opening: Arc::new(Semaphore::new(OPENING_MAX)),
@@ -162,7 +169,7 @@ impl Carriers {
             return carrier.add(channel);
         }
         let (channels, added) = mpsc::unbounded_channel();
-        let permits = Arc::new(Semaphore::new(CHANNELS_MAX));
+        let permits = Arc::new(Semaphore::new(STREAMS_MAX));
         let carrier = CarrierHandle { endpoint: endpoint.clone(), permits, channels };
         carrier.add(channel);
         carriers.push(carrier);
@@ -203,27 +210,34 @@ impl Carriers {
     /// The task of one carrier: connects, offers channels, and serves those that arrive in `added`.
     async fn run_carrier(&self, endpoint: &str, mut added: mpsc::UnboundedReceiver<AddedChannel>) {
         let carrying =
-            self.with_socket(endpoint, |socket| offer_and_carry(socket, &mut added, &self.driver));
+            self.with_socket(endpoint, |socket| self.offer_and_carry(socket, &mut added));
         if carrying.await.is_none() {
             // The clients connect again as soon as their channels are dropped with `added`, so back off first.
             self.driver.sleep(LEADER_INTERVAL).await;
         }
     }
-}
 
-/// Offers channels to a node, and carries them if it accepts. Returns `None` if it does not.
-async fn offer_and_carry(
-    mut socket: NodeConnection,
-    added: &mut mpsc::UnboundedReceiver<AddedChannel>,
-    driver: &Driver,
-) -> Option<()> {
-    socket.outgoing.send(offer_channels()).await.ok()?;
-    let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
-    if answer != CHANNELS_ACCEPTED {
-        return None;
+    /// Offers channels to a node, and carries them if it accepts. Returns `None` if it does not.
+    async fn offer_and_carry(
+        &self,
+        mut socket: NodeConnection,
+        added: &mut mpsc::UnboundedReceiver<AddedChannel>,
+    ) -> Option<()> {
+        let handshake = async {
+            socket.outgoing.send(offer_channels()).await.ok()?;
+            if socket.incoming.recv().await? != CHANNELS_ACCEPTED {
+                return None;
+            }
+            socket.outgoing.send(ChannelFrame::Open(LINK_CHANNEL).encode()).await.ok()?;
+            self.window.join(&mut socket, Framing::LinkChannel).await
+        };
+        let owed = timeout(ANSWER_TIME_MAX, handshake).await.ok().flatten()?;
+        if !owed.is_granted {
+            socket.outgoing.send(ChannelFrame::Close(LINK_CHANNEL).encode()).await.ok()?;
+        }
+        carry(socket, &owed, added, &self.driver).await;
+        Some(())
     }
-    carry(socket, added, driver).await;
-    Some(())
 }
 
 /// Copies frames between a carrier and its channels, until the carrier or the last channel ends.
@@ -232,11 +246,12 @@ async fn offer_and_carry(
 /// `Close`. A `Close` from the leader only disconnects the client, which makes the client drop its side.
 async fn carry(
     mut carrier: NodeConnection,
+    owed: &OwedCredit,
     added: &mut mpsc::UnboundedReceiver<AddedChannel>,
     driver: &Driver,
 ) {
     let mut channels = OpenChannels::new();
-    // Each round handles a frame from the leader, a new channel, or an event of a client.
+    // Each round handles a frame from the leader, a new channel, an event of a client, or the return of credit.
     while !channels.from_clients.is_empty() || !added.is_empty() {
         let outgoing_frame = tokio::select! {
             biased;
@@ -247,7 +262,12 @@ async fn carry(
                     continue;
                 }
                 match frame.as_deref().and_then(ChannelFrame::decode) {
-                    Some(ChannelFrame::Data(number, data)) => channels.deliver(number, data),
+                    Some(ChannelFrame::Data(number, data)) => {
+                        owed.count(data);
+                        channels.deliver(number, data);
+                    }
+                    // The two sides could no longer agree on the credit.
+                    Some(ChannelFrame::Close(LINK_CHANNEL)) if owed.is_granted => return,
                     Some(ChannelFrame::Close(number)) => channels.disconnect_client(number),
                     // The socket has ended, or the other node has broken the rules.
                     _ => return,
@@ -272,6 +292,7 @@ async fn carry(
                 // No client is left. The loop ends, unless a new channel waits in `added`.
                 None => continue,
             },
+            frame = owed.next_return() => frame,
         };
         if carrier.outgoing.send(outgoing_frame).await.is_err() {
             return;
@@ -310,7 +331,7 @@ impl OpenChannels {
         Self {
             to_clients: BTreeMap::new(),
             from_clients: SelectAll::new(),
-            unused_numbers: 0..=u16::MAX,
+            unused_numbers: LINK_CHANNEL + 1..=u16::MAX,
             unanswered_since: None,
         }
     }
@@ -363,6 +384,8 @@ fn events_of(
 
 #[cfg(test)]
 mod tests {
+    use quorate_gateway::answer_budget::AnswerBudget;
+
     use super::*;
 
     /// Connects to a node that accepts the offer, and sends all other frames back, except `Open`.
@@ -383,7 +406,8 @@ mod tests {
 
     /// Returns carriers that may open three sockets, each to an `echo_node`.
     fn carriers(leader: LeaderAddress) -> Arc<Carriers> {
-        Carriers::new(Box::new(|_| echo_node()), leader, Driver::node().unwrap(), 3)
+        let window = Window { node: 1, budget: AnswerBudget::new(64 << 20) };
+        Carriers::new(Box::new(|_| echo_node()), leader, window, Driver::node().unwrap(), 3)
     }
 
     /// Opens a channel, and sends `number` over it. Returns the connection if the frame comes back.
@@ -402,7 +426,7 @@ mod tests {
         while let Some(connection) = connect(&carriers, open.len()).await {
             open.push(connection);
         }
-        assert_eq!(open.len(), 3 * CHANNELS_MAX);
+        assert_eq!(open.len(), 3 * STREAMS_MAX);
     }
 
     #[tokio::test]

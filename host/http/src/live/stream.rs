@@ -18,10 +18,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::StatusCode;
+use futures::StreamExt as _;
 use quorate_core::function::FunctionKind;
 use quorate_core::records::half_hash;
+use quorate_gateway::answer_budget::SMALL_BYTES;
 use quorate_gateway::live_queries::{
     Answer, AnswerJson, End, Reservation, Share, Subscription, Update,
 };
@@ -34,10 +36,12 @@ use super::queries::{Query, Refusal, Subscribed, subscribe};
 use super::{LivePermits, check_splits, no_memory, reserve_memory, too_many};
 use crate::api::{Api, CUT_OFF, StartedApi};
 use crate::outcomes::answer_json;
+use crate::payloads::on_one_line;
 use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::routes::ApiRequest;
 use crate::sender::Sender;
+use crate::sse::{EventText, KEEP_ALIVE, guarded};
 use crate::trace::Trace;
 
 /// A silent stream gets a keep-alive after this time: an SSE comment, which is a line that begins with a colon. Clients
@@ -62,7 +66,7 @@ pub(super) struct LiveStream {
     index: u64,
     /// Signals a change of the list of clients, after which the reader's rights are checked again.
     clients_changed: watch::Receiver<()>,
-    /// The memory of the event that is being written to the connection.
+    /// The memory of the event that is being written to the connection, apart from the JSON that streams share.
     event_memory: Option<Reservation>,
     /// Counts the stream and its queries against the limits of the node.
     _permits: LivePermits,
@@ -80,20 +84,19 @@ struct QueryResult<'a> {
 }
 
 impl QueryResult<'_> {
-    /// Returns the text of a field of a JSON object, in pieces. The first piece is a comma. `opening` replaces the first
-    /// brace of a problem.
-    fn field_pieces<'a>(&'a self, label: &'a str, opening: &'a str) -> [&'a str; 6] {
+    /// Adds the JSON to an event, after the text for an `answer`, or that for a `problem`.
+    fn add_to(&self, event: &mut EventText, answer: &str, problem: &str, request: &TraceId) {
         match &self.json.text {
-            Ok(json) => [",", label, r#":{"answer":"#, "", json.as_str(), "}"],
-            Err(json) => [",", label, r#":{"problem":"#, opening, &json[1..], "}"],
-        }
-    }
-
-    /// Returns the lines of an event that has only this result, in pieces.
-    fn event_pieces<'a>(&'a self, opening: &'a str) -> [&'a str; 3] {
-        match &self.json.text {
-            Ok(json) => ["data: ", "", json.as_str()],
-            Err(json) => ["event: problem\ndata: ", opening, &json[1..]],
+            Ok(json) => {
+                event.push(answer);
+                event.push_shared(json.clone());
+            }
+            // Streams share the JSON of a problem, so each adds its own request id after the first brace.
+            Err(json) => {
+                let request = serde_json::Value::from(request.as_str());
+                event.push(format!(r#"{problem}{{"request":{request},"#));
+                event.push_shared(json.slice(1..));
+            }
         }
     }
 }
@@ -136,16 +139,17 @@ impl LiveStream {
                         if let [query] = &stream.queries[..] { Some(query) } else { None };
                     stream.log_failure(only_query, problem.slug());
                     let problem = problem.in_request(&stream.request);
-                    (format!("event: end\ndata: {}\n\n", stream.json_of(problem)), None)
+                    let end = format!("event: end\ndata: {}\n\n", stream.json_of(problem));
+                    (vec![end.into()], None)
                 }
             };
-            Some((Ok::<_, Infallible>(event), rest))
+            Some((event, rest))
         });
-        Body::from_stream(events)
+        Body::from_stream(events.flat_map(futures::stream::iter).map(Ok::<_, Infallible>))
     }
 
-    /// Returns the next event or keep-alive. Fails if the stream must end.
-    async fn next(&mut self) -> Result<String, Problem> {
+    /// Returns the pieces of the next event or keep-alive. Fails if the stream must end.
+    async fn next(&mut self) -> Result<Vec<Bytes>, Problem> {
         // The connection asks for an event only after it has taken the previous one, so release that event's memory.
         self.event_memory = None;
         let api = Arc::clone(&self.api);
@@ -178,7 +182,7 @@ impl LiveStream {
                 return Ok(event);
             }
             if api.driver.now() >= keep_alive_at {
-                return Ok(self.keep_alive());
+                return Ok(vec![self.keep_alive().into()]);
             }
         }
     }
@@ -230,7 +234,7 @@ impl LiveStream {
     /// Returns a keep-alive. After the first event, it has the log index up to which the answers are still valid.
     fn keep_alive(&mut self) -> String {
         if self.index == 0 {
-            return ":\n\n".to_owned();
+            return KEEP_ALIVE.to_owned();
         }
         if let Some(index) = self.subscription.unchanged_until() {
             self.index = self.index.max(index);
@@ -239,7 +243,7 @@ impl LiveStream {
     }
 
     /// Returns the event for the news of the subscription, or `None` if the reader need not hear of it.
-    async fn handle(&mut self, news: Result<Update, End>) -> Result<Option<String>, Problem> {
+    async fn handle(&mut self, news: Result<Update, End>) -> Result<Option<Vec<Bytes>>, Problem> {
         match news {
             Ok(update) => self.event_for(update).await,
             Err(End::ModuleChanged) => {
@@ -264,7 +268,7 @@ impl LiveStream {
 
     /// Returns the event with the answers of an update, and with any refusals that are not sent yet. Returns `None` if
     /// the reader already has them all.
-    async fn event_for(&mut self, update: Update) -> Result<Option<String>, Problem> {
+    async fn event_for(&mut self, update: Update) -> Result<Option<Vec<Bytes>>, Problem> {
         let Update { index, answers } = update;
         let api = Arc::clone(&self.api);
         let started = api.started()?;
@@ -272,7 +276,7 @@ impl LiveStream {
         self.place.check_answer(&started.cluster, index).await?;
         let mut refusals = Vec::new();
         for Refusal { position, problem } in std::mem::take(&mut self.refusals) {
-            refusals.push((position, self.problem_json(problem)));
+            refusals.push((position, self.problem_json(problem)?));
         }
         let mut results = Vec::new();
         for (position, json) in &refusals {
@@ -280,7 +284,7 @@ impl LiveStream {
         }
         for (position, answer) in &answers {
             // Streams with the same query share an answer, and only the first one converts it.
-            let json = answer.json.get_or_init(|| self.convert(started, index, answer)).await;
+            let json = answer.json.get_or_try_init(|| self.convert(started, index, answer)).await?;
             let is_logged = answer.request == self.request;
             results.push(QueryResult { position: *position, json, is_logged });
         }
@@ -307,7 +311,12 @@ impl LiveStream {
     }
 
     /// Converts an answer over the data at `index` to JSON.
-    async fn convert(&self, started: &StartedApi, index: u64, answer: &Answer) -> AnswerJson {
+    async fn convert(
+        &self,
+        started: &StartedApi,
+        index: u64,
+        answer: &Answer,
+    ) -> Result<AnswerJson, Problem> {
         // Limit the conversions that run at once, or an answer for thousands of streams would take all threads. For
         // visitors, `answer_json` takes a permit from a separate pool.
         let _conversion_permit = match self.sender.visitors() {
@@ -315,37 +324,52 @@ impl LiveStream {
             None => Some(started.streams.conversions.acquire().await),
         };
         match answer_json(&started.cluster, &self.sender, index, answer.outcome.clone()).await {
-            Ok(json) => with_hash(Ok(on_one_line(&json))),
+            Ok(json) => {
+                let text = self.counted(on_one_line(&json).into_owned())?;
+                Ok(AnswerJson { hash: half_hash(&text), text: Ok(text), slug: None })
+            }
             Err(problem) => self.problem_json(problem),
         }
     }
 
-    /// Returns the text of an event, and reserves the memory for it.
+    /// Returns the pieces of an event, and reserves the memory for it.
     ///
     /// A stream either has labelled queries, whose results become the fields of one JSON object, or it has a single
     /// query without a label, whose result is the whole event.
-    fn format_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
-        // Streams share the JSON of a problem, so each adds its own request id here.
-        let opening = format!(r#"{{"request":{},"#, serde_json::Value::from(self.request.as_str()));
-        let mut pieces: Vec<&str> = Vec::new();
-        for result in results {
-            match &self.queries[result.position].label {
-                Some(label) => pieces.extend(result.field_pieces(label, &opening)),
-                None => pieces.extend(result.event_pieces(&opening)),
-            }
+    fn format_event(
+        &mut self,
+        index: u64,
+        results: &[QueryResult<'_>],
+    ) -> Result<Vec<Bytes>, Problem> {
+        let mut event = EventText::default();
+        event.push(format!("id: {index}\n"));
+        for (number, result) in results.iter().enumerate() {
+            let Some(label) = &self.queries[result.position].label else {
+                result.add_to(&mut event, "data: ", "event: problem\ndata: ", &self.request);
+                continue;
+            };
+            event.push(if number == 0 { "data: {" } else { "," });
+            event.push(label);
+            result.add_to(&mut event, r#":{"answer":"#, r#":{"problem":"#, &self.request);
+            event.push(if number + 1 == results.len() { "}}" } else { "}" });
         }
-        // Many queries can have the same large answer, so reserve the memory before copying it.
-        let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         self.event_memory =
-            Some(reserve_memory(&self.api, &self.share, bytes, self.queries.len())?);
-        let text = pieces.concat();
-        let has_labels = self.queries.iter().any(|query| query.label.is_some());
-        if has_labels {
-            let fields = text.trim_start_matches(',');
-            Ok(format!("id: {index}\ndata: {{{fields}}}\n\n"))
-        } else {
-            Ok(format!("id: {index}\n{text}\n\n"))
+            Some(reserve_memory(&self.api, &self.share, event.copied_bytes, self.queries.len())?);
+        Ok(event.into_pieces())
+    }
+
+    /// Reserves the memory of a JSON that events will share, for as long as one of them is unsent.
+    fn counted(&self, json: String) -> Result<Bytes, Problem> {
+        if json.len() <= SMALL_BYTES {
+            return Ok(json.into());
         }
+        // All visitors share a JSON, so the one who happens to convert it must not pay for the slow ones.
+        let share = match self.sender {
+            Sender::Visitor(_) => Share::of_visitor(self.api.driver.now()),
+            Sender::Client(_) | Sender::User(_) => self.share.clone(),
+        };
+        let memory = reserve_memory(&self.api, &share, json.len(), 1)?;
+        Ok(guarded(json.into(), memory))
     }
 
     fn log_failure(&self, query: Option<&Query>, slug: &str) {
@@ -354,29 +378,15 @@ impl LiveStream {
         trace.log(&self.api, Some(&self.sender), FunctionKind::Query, &name, slug);
     }
 
-    fn problem_json(&self, problem: Problem) -> AnswerJson {
-        AnswerJson {
-            slug: Some(problem.slug().to_owned()),
-            ..with_hash(Err(self.json_of(problem)))
-        }
+    fn problem_json(&self, problem: Problem) -> Result<AnswerJson, Problem> {
+        let slug = Some(problem.slug().to_owned());
+        let text = self.counted(self.json_of(problem))?;
+        Ok(AnswerJson { hash: half_hash(&text), text: Err(text), slug })
     }
 
     /// Returns a problem as the reader may see it.
     fn json_of(&self, problem: Problem) -> String {
         let problem = self.sender.visible(problem);
-        on_one_line(&serde_json::to_string(&problem).expect("a problem has JSON"))
+        on_one_line(&serde_json::to_string(&problem).expect("a problem has JSON")).into_owned()
     }
-}
-
-/// In JSON, a line break is only white space. In an event, it would end the data.
-fn on_one_line(json: &str) -> String {
-    json.trim().replace(['\n', '\r'], " ")
-}
-
-/// Adds the hash by which a stream recognises a result that it has already sent. `text` is `Ok` for the JSON of an
-/// answer, and `Err` for that of a problem.
-fn with_hash(text: Result<String, String>) -> AnswerJson {
-    let (Ok(json) | Err(json)) = &text;
-    let hash = half_hash(json.as_bytes());
-    AnswerJson { text, hash, slug: None }
 }

@@ -9,22 +9,24 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::body::{Body, Bytes};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
 use quorate_client::{Client, ServerRequest, ServerRequests};
 use quorate_gateway::answer_budget::Reader;
-use quorate_gateway::converter::ConversionError;
 use quorate_protocol::v2::SessionClaim;
 use quorate_protocol::{RequestId, SessionId};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use crate::api::{Api, StartedApi};
+use super::event_texts::{shared_text_of, text_of};
+use crate::api::Api;
 use crate::limits::StreamPermit;
 use crate::routes::UNBUFFERED;
 use crate::sender::ApiClient;
 use crate::session_header::parse_claim;
+use crate::sse::KEEP_ALIVE;
 
 /// Interval at which a silent stream gets an SSE comment, a line `:` that readers ignore. Generated clients switch to
 /// a different node after 15 s of silence.
@@ -52,6 +54,7 @@ impl EventId {
 /// The events of a session. `streams::open` creates this.
 pub(super) struct EventStream {
     pub(super) api: Arc<Api>,
+    pub(super) reader: Reader,
     pub(super) client: ApiClient,
     /// Signals a change of the list of clients, after which the reader's rights are checked again.
     pub(super) clients_changed: watch::Receiver<()>,
@@ -97,18 +100,21 @@ impl Drop for EventStream {
 impl EventStream {
     /// Returns the response. With `needs_greeting`, its body begins at once with an empty SSE comment, because some
     /// proxies hold back the headers until then.
-    pub(super) fn into_sse(self, needs_greeting: bool, reader: Reader) -> Response {
-        let greeting = if needs_greeting { Some(Ok(Event::default().comment(""))) } else { None };
-        let events = futures::stream::iter(greeting).chain(self.into_stream());
-        let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-        let response = (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response();
-        response.map(|body| {
-            Body::from_stream(body.into_data_stream().map_ok(move |event| reader.unsent(event)))
-        })
+    pub(super) fn into_sse(self, needs_greeting: bool) -> Response {
+        let greeting = if needs_greeting { Some(Bytes::from(": \n\n")) } else { None };
+        let events = stream::unfold(Box::pin(self.into_stream()), async |mut events| {
+            let piece = match timeout(KEEP_ALIVE_INTERVAL, events.next()).await {
+                Ok(piece) => piece?,
+                Err(_) => Bytes::from(KEEP_ALIVE),
+            };
+            Some((piece, events))
+        });
+        let body = Body::from_stream(stream::iter(greeting).chain(events).map(Ok::<_, Infallible>));
+        ([(header::CONTENT_TYPE, "text/event-stream")], UNBUFFERED, body).into_response()
     }
 
-    fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
-        futures::stream::unfold(self, async |mut stream| {
+    fn into_stream(self) -> impl Stream<Item = Bytes> {
+        let events = stream::unfold(self, async |mut stream| {
             let mut stopping = stream.api.stopping();
             let event = tokio::select! {
                 biased;
@@ -116,37 +122,39 @@ impl EventStream {
                 event = stream.next() => event,
             };
             // `None` ends the stream.
-            Some((Ok(event?), stream))
-        })
+            Some((event?, stream))
+        });
+        events.flat_map(stream::iter)
     }
 
-    /// Waits for the next request, and returns its event. Returns `None` when the stream must end.
-    async fn next(&mut self) -> Option<Event> {
-        let api = Arc::clone(&self.api);
-        let StartedApi { cluster, streams, .. } = api.started().ok()?;
+    /// Waits for the next request, and returns the pieces of its event. Returns `None` when the stream must end.
+    async fn next(&mut self) -> Option<Vec<Bytes>> {
         let mut request = self.next_request().await?;
-        let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
-        // This node's active module converts the payload to JSON. But the leader may already run a newer module,
-        // which has sent this request. So first wait until this node has activated the leader's module.
-        if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
-            cluster.wait_until_applied(index).await;
-        }
-        // Only a few events are converted to JSON at a time, so that threads remain for commands and queries.
-        let _conversion_permit = streams.conversions.acquire().await;
-        let event = match cluster.decode_request(self.id, &request).await {
-            Ok(json) => event.data(json),
-            // This node is at fault, so the reader must get the request from a different node.
-            Err(ConversionError::Fault(_) | ConversionError::NoModule) => return None,
-            Err(error) => event.event("error").data(error.to_string()),
-        };
+        let payload = std::mem::take(&mut request.payload);
+        // Boxed, so that this future stays small. Thousands of idle streams wait in it.
+        let event = Box::pin(self.event_for(request.id, payload)).await?;
         if self.acknowledgements.is_some() {
-            // An acknowledgement needs only the id.
-            request.payload = Vec::new();
             self.unacknowledged.push_back(request);
         } else {
             request.ack();
         }
         Some(event)
+    }
+
+    async fn event_for(&mut self, request: RequestId, payload: Vec<u8>) -> Option<Vec<Bytes>> {
+        let started = self.api.started().ok()?;
+        // This node's active module converts the payload to JSON. But the leader may already run a newer module,
+        // which has sent this request. So first wait until this node has activated the leader's module.
+        if let Some((index, _)) = started.cluster.apply_status.index_with_leaders_module() {
+            started.cluster.wait_until_applied(index).await;
+        }
+        let id_line = format!("id: {}{request}\n", self.id_prefix);
+        if payload.is_empty() {
+            let text = shared_text_of(&self.api, self.id, request).await?;
+            return Some(vec![id_line.into(), self.reader.unsent_shared(text)]);
+        }
+        let text = text_of(started, self.id, request, &payload).await?;
+        Some(vec![self.reader.unsent([id_line, text].concat().into())])
     }
 
     /// Waits for a request that the reader does not have yet. Passes on the reader's acknowledgements while it waits.

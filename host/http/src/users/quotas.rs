@@ -25,7 +25,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// must not fill that storage.
 const BYTES_PER_COMMAND: u64 = 1 << 10;
 /// Queries of one user at a time. Further ones wait. Otherwise one user's slow queries could take all threads
-/// of the leader.
+/// of the node.
 const RUNNING_QUERIES_MAX: usize = 2;
 /// A [`Table`] with fewer users than this is not searched for idle ones.
 const SWEEP_USERS_MIN: usize = 64;

@@ -1,24 +1,37 @@
 //! Raft's ReadIndex on any node: proves that the node's data is current, whether it leads or follows.
+//!
+//! Operators and `/readyz` get a ReadIndex of their own. The readers of the HTTP API share [rounds](ReadIndex).
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use quorate_core::{levels, query};
+use quorate_gateway::GatewayHandle;
+use quorate_gateway::read_index::ReadIndex;
 use quorate_raft::NotLeader;
-use quorate_raft::network::peer_client::{ask_read_index, ask_time};
+use quorate_raft::network::peer_client::{TimedRead, ask_read_index, ask_time, ask_timed_read};
 use quorate_raft::network::{LinkError, PeerError};
-use quorate_raft::types::NodeId;
-use tokio::time::timeout_at;
+use quorate_raft::types::{Member, NodeId};
+use tokio::time::{timeout, timeout_at};
 
 use super::verdict;
 use crate::context::NodeContext;
 
 /// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
-/// A follower counts the time by itself for this long, before it asks the leader again.
+/// Time for the leader to answer a round.
+const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
+/// A follower counts the time by itself for this long, before it asks a leader of release 0.2.0 again.
 const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a node cannot show that its data is current.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotCurrent {
+    #[error("the cluster has no leader")]
+    NoLeader,
+    #[error("the node has failed, or its data may be wrong")]
+    Failed,
     #[error("no majority confirms the leader")]
     Unconfirmed,
     #[error("the node cannot ask its leader, node {leader}, for the newest commit: {error}")]
@@ -57,17 +70,90 @@ pub(crate) async fn prove_current(node: &NodeContext) -> Result<(), NotCurrent> 
     timeout_at(deadline, apply_status.wait_for(read_index)).await.map_err(|_| NotCurrent::Behind)
 }
 
-/// Asks the leader for the replicated time, unless this node leads, or has learned the time a moment ago.
-pub(crate) async fn learn_time(node: &NodeContext) {
-    let NodeContext { consensus, apply_status, local_node, transport, driver, .. } = node;
-    let time = apply_status.time();
-    if time.read_at().is_some_and(|at| driver.now() < at + TIME_AGE_MAX) {
-        return;
+/// Returns the rounds that the readers of this node share, and the task that runs them.
+pub(crate) fn shared_rounds(
+    node: NodeContext,
+    gateway: GatewayHandle,
+) -> (ReadIndex, BoxFuture<'static, ()>) {
+    let driver = node.driver.clone();
+    let apply_status = Arc::clone(&node.apply_status);
+    let rounds = Arc::new(Rounds { node, gateway });
+    let ask_leader = move || -> BoxFuture<'static, Result<u64, String>> {
+        let rounds = Arc::clone(&rounds);
+        Box::pin(async move { rounds.run().await.map_err(|error| error.to_string()) })
+    };
+    ReadIndex::new(driver, apply_status, Box::new(ask_leader))
+}
+
+struct Rounds {
+    node: NodeContext,
+    gateway: GatewayHandle,
+}
+
+impl Rounds {
+    /// Returns an index that includes all acknowledged commands. This node then also knows the replicated time.
+    async fn run(&self) -> Result<u64, NotCurrent> {
+        let NodeContext { consensus, apply_status, failure, settings, .. } = &self.node;
+        if failure.get().is_some() || apply_status.consistency_checks().forbids_serving() {
+            return Err(NotCurrent::Failed);
+        }
+        let leader = consensus.recent_leader(settings.timing.election_max);
+        let leader = leader.ok_or(NotCurrent::NoLeader)?;
+        if leader == self.node.id() {
+            return self.confirm_own_leadership().await;
+        }
+        let member = consensus.members().remove(&leader).ok_or(NotCurrent::NoLeader)?;
+        let mut leadership = consensus.watch_leadership();
+        tokio::select! {
+            biased;
+            asked = timeout(ROUND_TIME_MAX, self.ask(leader, &member)) => {
+                let asked = asked.unwrap_or(Err(PeerError::Late));
+                asked.map_err(|error| NotCurrent::Unanswered { leader, error })
+            }
+            _ = leadership.wait_for(|now| now.leader != Some(leader)) => Err(NotCurrent::NoLeader),
+        }
     }
-    let Some(leader) = verdict(node).leader.filter(|leader| *leader != node.id()) else { return };
-    let Some(member) = consensus.members().remove(&leader) else { return };
-    let asked = ask_time(local_node, &**transport, leader, &member);
-    if let Ok(Some(time_us)) = timeout_at(driver.now() + TIME_AGE_MAX, asked).await {
-        time.set(time_us, driver.now());
+
+    async fn confirm_own_leadership(&self) -> Result<u64, NotCurrent> {
+        // A new leader sets its clock just before it begins to serve.
+        if !self.gateway.is_serving() {
+            return Err(NotCurrent::NoLeader);
+        }
+        if self.node.consensus.read_index().await.is_err() {
+            self.node.metrics.read_indexes_failed.inc();
+            return Err(NotCurrent::Unconfirmed);
+        }
+        let applied = *self.node.apply_status.applied().borrow();
+        Ok(applied)
+    }
+
+    async fn ask(&self, leader: NodeId, member: &Member) -> Result<u64, PeerError> {
+        let NodeContext { state, apply_status, local_node, transport, driver, .. } = &self.node;
+        let is_call_known =
+            query::levels(&*state.view()).is_ok_and(|reached| reached.core >= levels::TIMED_READS);
+        if !is_call_known {
+            let asking = ask_read_index(local_node, &**transport, leader, member);
+            let (index, ()) = tokio::join!(asking, self.learn_time(leader, member));
+            return index;
+        }
+        let asked_at = driver.now();
+        let TimedRead { index, time_us } =
+            ask_timed_read(local_node, &**transport, leader, member).await?;
+        apply_status.time().learn(time_us, asked_at, driver);
+        Ok(index)
+    }
+
+    /// Asks the leader for the replicated time, unless this node has learned it a moment ago.
+    async fn learn_time(&self, leader: NodeId, member: &Member) {
+        let NodeContext { apply_status, local_node, transport, driver, .. } = &self.node;
+        let time = apply_status.time();
+        let asked_at = driver.now();
+        if time.read_at().is_some_and(|at| asked_at < at + TIME_AGE_MAX) {
+            return;
+        }
+        let asking = ask_time(local_node, &**transport, leader, member);
+        if let Ok(Some(time_us)) = timeout(TIME_AGE_MAX, asking).await {
+            time.learn(time_us, asked_at, driver);
+        }
     }
 }

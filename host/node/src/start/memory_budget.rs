@@ -15,7 +15,7 @@ const CACHE_MEMORY_MAX: u64 = 8 << 30;
 /// The memtable goes on growing up to this memory, because a larger flush changes more keys in each page that it writes.
 /// Above it, the interval of the flushes ends a memtable first. That interval also bounds the replay after a crash.
 const MEMTABLE_MEMORY_MAX: u64 = 4 << 30;
-/// The budget for answers goes on growing up to this memory.
+/// The budgets for answers and for live queries go on growing up to this memory.
 const ANSWERS_MEMORY_MAX: u64 = 4 << 30;
 /// The memory for a quick rollback goes on growing up to this memory.
 const ROLLBACK_MEMORY_MAX: u64 = 4 << 30;
@@ -34,6 +34,7 @@ pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
     let Tuning { log, state, .. } = tuning;
     Tuning {
         rollback_bytes: scaled_up_to(ROLLBACK_MEMORY_MAX, tuning.rollback_bytes),
+        live_query_bytes: scaled_up_to(ANSWERS_MEMORY_MAX, tuning.live_query_bytes),
         log: log::Config {
             tail_bytes: scaled(log.tail_bytes),
             unsynced_bytes_max: scaled(log.unsynced_bytes_max),
@@ -159,6 +160,12 @@ mod tests {
     fn rollback_gets_a_sixteenth_of_the_memory() {
         let mib = |memory| scale(Tuning::default(), Some(memory)).rollback_bytes >> 20;
         assert_eq!([Size::mib(256), Size::gib(1), Size::gib(64)].map(mib), [16, 64, 256]);
+    }
+
+    #[test]
+    fn live_queries_get_an_eighth_of_the_memory() {
+        let mib = |memory| scale(Tuning::default(), Some(memory)).live_query_bytes >> 20;
+        assert_eq!([Size::mib(512), Size::gib(2), Size::gib(64)].map(mib), [64, 256, 512]);
     }
 
     #[test]

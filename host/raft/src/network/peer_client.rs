@@ -675,6 +675,44 @@ pub async fn ask_time(
     <[u8; 8]>::try_from(&*answer).ok().map(u64::from_be_bytes)
 }
 
+/// The answer to [`ask_timed_read`].
+#[derive(Debug, Clone, Copy)]
+pub struct TimedRead {
+    pub index: u64,
+    pub time_us: u64,
+}
+
+/// Does the work of [`ask_read_index`] and [`ask_time`] in one call. Needs the level
+/// [`TIMED_READS`](quorate_core::levels::TIMED_READS).
+///
+/// # Errors
+/// If the node does not serve as the leader, or no majority confirms that it leads.
+pub async fn ask_timed_read(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<TimedRead, PeerError> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::TimedRead).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    let ([index, time_us], []) = answer.as_chunks::<8>() else { return Err(PeerError::NoIndex) };
+    Ok(TimedRead { index: u64::from_be_bytes(*index), time_us: u64::from_be_bytes(*time_us) })
+}
+
+/// Asks a member for the payloads of some queries that it has recently run.
+pub async fn ask_recent_queries(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<Vec<Vec<u8>>, PeerError> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::RecentQueries).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    Ok(rpc::decode_queries(&answer)?)
+}
+
 /// Asks a member for the highest feature levels that it supports.
 pub async fn ask_levels(
     local_node: &LocalNode,

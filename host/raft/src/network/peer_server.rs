@@ -54,6 +54,9 @@ const NO_CLUSTER: [u8; 16] = [0; 16];
 /// Returns how far this node has loaded a module.
 pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 
+/// Returns the payloads of some queries that this node has recently run.
+pub type RecentQueries = Arc<dyn Fn() -> Vec<Vec<u8>> + Send + Sync>;
+
 /// Answers a node that wants to take its [seat](crate::seat): a stable position in the cluster, such as "pod 2".
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
 
@@ -75,12 +78,15 @@ pub struct PeerServiceDeps {
     /// Compiles the active module of a snapshot before the install.
     pub modules: Arc<dyn Modules>,
     pub module_readiness: ModuleReadiness,
+    pub recent_queries: RecentQueries,
     pub take_seat: TakeSeat,
     pub form: Form,
     /// False if this node helps to form a new cluster only after `quorate cluster form`.
     pub may_form: bool,
     /// True while an operator does not want this node to lead.
     pub is_drained: watch::Receiver<bool>,
+    /// True while this node serves clients as the leader.
+    pub is_serving: watch::Receiver<bool>,
     pub fitness: watch::Receiver<Fitness>,
     pub timing: Timing,
     pub driver: Driver,
@@ -407,15 +413,17 @@ impl PeerService {
                 let index = rpc::decode_digest_index(&body).map_err(refused)?;
                 Ok(rpc::encode_digest(self.deps.apply_status.digest(index)))
             }
-            Kind::ReadIndex => {
-                let read =
-                    self.deps.consensus.raft().ensure_linearizable(ReadPolicy::ReadIndex).await;
-                Ok(Bytes::copy_from_slice(&read.map_err(refused)?.index().to_be_bytes()))
+            Kind::ReadIndex => Ok(Bytes::copy_from_slice(&self.read_index().await?.to_be_bytes())),
+            Kind::Time => Ok(Bytes::copy_from_slice(&self.time_us().to_be_bytes())),
+            Kind::TimedRead => {
+                let index = self.read_index().await?;
+                // A new leader sets its clock just before it begins to serve.
+                if !*self.deps.is_serving.borrow() {
+                    return Err(refused("the leader does not serve clients"));
+                }
+                Ok([index.to_be_bytes(), self.time_us().to_be_bytes()].concat().into())
             }
-            Kind::Time => {
-                let time_us = self.deps.apply_status.time().now_us(&self.deps.driver);
-                Ok(Bytes::copy_from_slice(&time_us.to_be_bytes()))
-            }
+            Kind::RecentQueries => Ok(rpc::encode_queries(&(self.deps.recent_queries)())),
             Kind::Levels => {
                 let known = query::supported_levels(&*self.deps.modules);
                 Ok(rpc::encode_levels(known))
@@ -440,6 +448,15 @@ impl PeerService {
             | Kind::TakeSeat
             | Kind::Form => Err(refused("this is not a single call")),
         }
+    }
+
+    async fn read_index(&self) -> Result<u64, Refused> {
+        let read = self.deps.consensus.raft().ensure_linearizable(ReadPolicy::ReadIndex).await;
+        Ok(read.map_err(refused)?.index())
+    }
+
+    fn time_us(&self) -> u64 {
+        self.deps.apply_status.time().now_us(&self.deps.driver)
     }
 
     /// Decodes an append or a heartbeat, and records its arrival and the leader's commit index. Refuses it if the

@@ -123,7 +123,10 @@ impl Caller {
             16..19 => return self.numbered_commands().await,
             _ => return self.repeat_answered().await,
         };
-        self.command(action, None).await;
+        // Each node answers queries from its own data, which is most likely to lack a command just after the response.
+        if matches!(self.command(action, None).await, Outcome::Applied { .. }) {
+            self.read(Query::Register(register)).await;
+        }
     }
 
     /// Returns the request for the command with this number, with a random kind of idempotency key and a random user.
@@ -304,6 +307,7 @@ impl Caller {
         if let Ok(Reply { index: Some(index), body: answer }) = self.exchange(&request).await {
             let value = answer["number"].as_u64().expect("a number");
             self.context.trace.event(self.name, format_args!("read {query:?}: {value} at {index}"));
+            self.context.trace.count("http: query answered");
             self.context.history.read(query, invoked, value, index);
         }
     }
