@@ -86,7 +86,7 @@ impl Query<'_> {
     ) -> Result<NodeAnswer, RequestError> {
         let cluster = &started.cluster;
         let mut arrived_at = cluster.driver.now();
-        let _read = if self.consistency == Consistency::Stale {
+        let mut read = if self.consistency == Consistency::Stale {
             refresh_time(cluster).await;
             None
         } else {
@@ -96,6 +96,8 @@ impl Query<'_> {
             let Encoded { module, payload } = cluster.encode(self.request).await?;
             let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
             if room.is_needed() {
+                // A query that waits for its reader is no work for this node, and must not delay the next round.
+                drop(read.take());
                 room.reserve().await.map_err(RequestError::Refused)?;
                 // A slow reader does not make the function slow.
                 arrived_at = cluster.driver.now();
