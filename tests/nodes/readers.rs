@@ -129,8 +129,11 @@ async fn follower_serves_queries_under_a_leader_of_the_last_release() {
     let cluster = cluster_at(levels::COMMON).await;
     cluster.network.refuse_calls(Kind::TimedRead);
     call(&cluster, &set("a", "1")).await;
-    assert_eq!(Follower::of(&cluster).await.get().await["value"], "1");
-    assert_eq!(cluster.network.calls(Kind::Time), 1);
+    let follower = Follower::of(&cluster).await;
+    for queries in 1..=2 {
+        assert_eq!(follower.get().await["value"], "1");
+        assert_eq!(cluster.network.calls(Kind::Time), queries);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,8 +22,8 @@ use crate::context::NodeContext;
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time for the leader to answer a round.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
-/// A follower counts the time by itself for this long, before it asks a leader of release 0.2.0 again.
-const TIME_AGE_MAX: Duration = Duration::from_secs(1);
+/// Time for a leader of release 0.2.0 to tell its clock. After that, the round goes on with the last reading.
+const CLOCK_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a node cannot show that its data is current.
 #[derive(Debug, thiserror::Error)]
@@ -143,17 +143,14 @@ impl Rounds {
         Ok(index)
     }
 
-    /// Asks the leader for the replicated time, unless this node has learned it a moment ago.
+    /// Asks the leader for the replicated time. Each round does, because an older reading trails the leader's clock by
+    /// its time in transit, and a query could see an earlier time than the previous query saw on a different node.
     async fn learn_time(&self, leader: NodeId, member: &Member) {
         let NodeContext { apply_status, local_node, transport, driver, .. } = &self.node;
-        let time = apply_status.time();
         let asked_at = driver.now();
-        if time.read_at().is_some_and(|at| asked_at < at + TIME_AGE_MAX) {
-            return;
-        }
         let asking = ask_time(local_node, &**transport, leader, member);
-        if let Ok(Some(time_us)) = timeout(TIME_AGE_MAX, asking).await {
-            time.learn(time_us, asked_at, driver);
+        if let Ok(Some(time_us)) = timeout(CLOCK_TIME_MAX, asking).await {
+            apply_status.time().learn(time_us, asked_at, driver);
         }
     }
 }
