@@ -75,11 +75,14 @@ impl Gateway {
     }
 
     fn handle_link_message(&mut self, id: ConnectionId, message: LinkMessage) {
-        if self.clients.handle_link_message(id, message) {
-            return self.send_waiting_requests();
+        let lacked_credit = self.clients.link_of(id).is_some_and(|link| !link.is_available());
+        if !self.clients.handle_link_message(id, message) {
+            self.count_refused(id, "not-a-node", &"a message breaks the rules of links");
+            self.close_for_protocol_error(id);
+        } else if lacked_credit {
+            // Thousands of sessions may wait for a frozen node, which is too many to try for each message of another.
+            self.send_waiting_requests();
         }
-        self.count_refused(id, "not-a-node", &"a message breaks the rules of links between nodes");
-        self.close_for_protocol_error(id);
     }
 
     fn refuse_frame(&mut self, id: ConnectionId, error: &DecodeError) {

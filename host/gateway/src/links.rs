@@ -85,7 +85,7 @@ pub(super) struct LinkCredit {
 impl LinkCredit {
     /// A connection that owes nothing may always go on. So a dead connection that holds the whole window only slows the
     /// others down.
-    fn is_available(&self) -> bool {
+    pub(super) fn is_available(&self) -> bool {
         self.unreturned.lock().is_empty() || self.follower.held_bytes() < self.window
     }
 
