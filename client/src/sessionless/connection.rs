@@ -154,6 +154,13 @@ impl CallConnection {
         }
     }
 
+    /// Takes over the answer to a call whose caller has given up. Returns `None` if no such call is unanswered.
+    pub fn take_over(&self, correlation: u64) -> Option<oneshot::Receiver<NodeAnswer>> {
+        let (reply, answer) = oneshot::channel();
+        *self.waiting.lock().as_mut()?.calls.get_mut(&correlation)? = reply;
+        Some(answer)
+    }
+
     /// Sends all calls to the leader, and returns their results in the same order. Gives up if one of them makes no
     /// progress for `silence_max`.
     pub async fn ask_all(

@@ -23,7 +23,7 @@ use quorate_protocol::v2::Outcome;
 
 use crate::api::Api;
 use crate::backoff::{Backoff, STOP_TIME_MAX};
-use crate::link::LeaderLink;
+use crate::link::{CommandCredit, LeaderLink};
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::Problem;
@@ -210,7 +210,7 @@ impl<'a> Attempts<'a> {
         let leader = link.cluster.consensus.leadership().leader;
         let answer = tokio::select! {
             biased;
-            answer = self.ask(message) => answer?,
+            answer = self.ask(credit, message) => answer?,
             () = link.cluster.wait_for_new_leader(leader) => {
                 return Err(if self.may_have_reached_leader {
                     FailedAttempt::unknown(LEADER_CHANGING)
@@ -219,7 +219,6 @@ impl<'a> Attempts<'a> {
                 });
             }
         };
-        drop(credit);
         self.fail_if_transient(&answer)?;
         room.received(&answer.outcome);
         // From here on, a timeout means that this node has not applied the entry of the answer.
@@ -250,6 +249,7 @@ impl<'a> Attempts<'a> {
     /// Sends the message over the client's connection to the leader, and waits for the answer.
     async fn ask(
         &mut self,
+        held: Option<HeldBytes>,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<NodeAnswer, FailedAttempt> {
         let connection =
@@ -257,13 +257,21 @@ impl<'a> Attempts<'a> {
         self.may_have_reached_leader = true;
         // From here on, a timeout means that the leader has not answered.
         self.reason = SILENT.into();
+        let driver = &self.link.cluster.driver;
+        let mut credit =
+            CommandCredit { driver, connection: &connection, correlation: 0, held: None };
+        let message = |correlation| {
+            credit.correlation = correlation;
+            message(correlation)
+        };
         // The connection calls this once the message is queued, so that the client's next command cannot overtake it.
-        let release_next_command = || {
+        let on_sent = || {
+            credit.held = held;
             if let Some(turn) = &self.turn {
                 turn.set_sent(true);
             }
         };
         let has_majority = || self.link.cluster.lost_majority().is_none();
-        connection.ask(message, release_next_command, has_majority).await
+        connection.ask(message, on_sent, has_majority).await
     }
 }

@@ -31,6 +31,7 @@ use quorate_raft::types::NodeId;
 use tokio::time::timeout;
 
 use self::carriers::Carriers;
+pub(crate) use self::credit::CommandCredit;
 use self::credit::{Framing, OwedCredit, Window};
 use crate::cluster::Cluster;
 

@@ -2,14 +2,21 @@
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use quorate_client::NodeConnection;
-use quorate_gateway::answer_budget::AnswerBudget;
+use quorate_client::sessionless::CallConnection;
+use quorate_gateway::answer_budget::{AnswerBudget, HeldBytes};
 use quorate_gateway::channels::ChannelFrame;
 use quorate_gateway::links::{LINK_CHANNEL, LinkMessage, takes_credit};
 use quorate_gateway::negotiation::offer_link;
 use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
 use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// Time for which a command without a caller keeps its credit. Nobody probes its connection, which may be dead.
+const ABANDONED_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The window that this node grants to its leader.
 #[derive(Debug, Clone)]
@@ -103,6 +110,29 @@ impl OwedCredit {
     }
 }
 
+/// The credit of a command, which returns with the response even if the caller gives up first. Otherwise callers that
+/// time out would fill a slow link with commands that nobody waits for.
+pub(crate) struct CommandCredit<'a> {
+    pub(crate) driver: &'a Driver,
+    pub(crate) connection: &'a CallConnection,
+    pub(crate) correlation: u64,
+    /// `None` until the command is sent, and for a command that needs no credit.
+    pub(crate) held: Option<HeldBytes>,
+}
+
+impl Drop for CommandCredit<'_> {
+    fn drop(&mut self) {
+        if let Some(held) = self.held.take()
+            && let Some(response) = self.connection.take_over(self.correlation)
+        {
+            self.driver.task(async move {
+                let _ = timeout(ABANDONED_TIME_MAX, response).await;
+                drop(held);
+            });
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -141,6 +171,22 @@ mod tests {
         drop(unread);
         assert_eq!(owed.next_return().await, LinkMessage::Credit { frames: 2 }.encode());
         assert_eq!(owed.next_return().now_or_never(), None);
+    }
+
+    #[tokio::test]
+    async fn abandoned_command_keeps_its_credit_until_its_connection_ends() {
+        let budget = AnswerBudget::new(BUDGET);
+        let reader = budget.request_reader(Arc::new(|| {}));
+        let (outgoing, _sent) = mpsc::channel(1);
+        let (answers, incoming) = mpsc::channel(1);
+        let connection = CallConnection::spawn(NodeConnection { outgoing, incoming });
+        let held = Some(reader.reserve_credit(budget.window()).await);
+        assert!(connection.ask(|_| Ok(Vec::new()), || {}, || true).now_or_never().is_none());
+        let driver = Driver::node().unwrap();
+        drop(CommandCredit { driver: &driver, connection: &connection, correlation: 1, held });
+        assert!(reader.reserve_credit(1).now_or_never().is_none());
+        drop(answers);
+        assert!(timeout(ABANDONED_TIME_MAX / 2, reader.reserve_credit(1)).await.is_ok());
     }
 
     #[tokio::test]
