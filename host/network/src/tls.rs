@@ -267,7 +267,10 @@ impl Tls {
         &self,
         socket: TcpStream,
     ) -> io::Result<server::TlsStream<TcpStream>> {
-        handshake(&self.public_server, socket).await
+        let mut stream = handshake(&self.public_server, socket).await?;
+        // Thousands of clients may stop reading, and each then keeps this much encrypted data. The default is 64 KiB.
+        stream.get_mut().1.set_buffer_limit(Some(16 << 10));
+        Ok(stream)
     }
 }
 
