@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::{
     CallError, ClientBuilder, ClientEvents, CloseError, ConnectError, NotAppliedReason,
-    ServerRequests, SessionDeadline,
+    ServerRequests, SessionDeadline, parent_span,
     session::{QueryKind, QueuedCommand, SessionEvent},
     task::TaskHandle,
 };
@@ -163,7 +163,8 @@ impl Client {
     /// refuses it as overloaded.
     pub async fn call_bytes(&self, payload: Vec<u8>) -> Result<AppliedCommand, CallError> {
         self.submit(|deadline, reply| {
-            SessionEvent::Call(QueuedCommand { payload, deadline, reply })
+            let parent = parent_span::current();
+            SessionEvent::Call(QueuedCommand { payload, parent, deadline, reply })
         })
         .await
     }
@@ -256,7 +257,7 @@ impl Client {
     ) -> Result<QueryAnswer, CallError> {
         self.submit(|deadline, reply| {
             let kind = QueryKind::Module { consistency, payload, reply };
-            SessionEvent::Query { kind, deadline }
+            SessionEvent::Query { kind, parent: parent_span::current(), deadline }
         })
         .await
     }
@@ -278,6 +279,7 @@ impl Client {
     pub async fn topology(&self) -> Result<Topology, CallError> {
         self.submit(|deadline, reply| SessionEvent::Query {
             kind: QueryKind::Topology { reply },
+            parent: None,
             deadline,
         })
         .await

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::client::deadline;
 use crate::session::{QueryKind, SessionEvent, query_result};
-use crate::{AppliedCommand, CallError, CallRejection, Client, NotAppliedReason};
+use crate::{AppliedCommand, CallError, CallRejection, Client, NotAppliedReason, parent_span};
 
 const KEY_BYTES_MAX: usize = 255;
 /// The backoff doubles with each temporary refusal, between these limits.
@@ -140,6 +140,7 @@ impl KeyedCommand {
         let command = Arc::clone(self);
         let event = |deadline, reply| SessionEvent::Query {
             kind: QueryKind::Keyed { command, module, reply },
+            parent: parent_span::current(),
             deadline,
         };
         client.submit(event).await

@@ -27,6 +27,10 @@
 //! A secure cluster accepts only clients with a key. `quorate access add` creates one, and [`CurveTransport`] uses it.
 //! Without encryption, the client uses [`PlainTransport`]. [`ZmqTransport`] does the same with the crate `zeromq`.
 //!
+//! # Traces
+//!
+//! A command or query continues the trace of the current [`opentelemetry::Context`], if the nodes export spans.
+//!
 //! # Features
 //!
 //! - `typed`: calls with the Rust types of a module instead of bytes, workers for its typed jobs, and a client
@@ -50,6 +54,7 @@ mod handlers;
 mod idempotent;
 #[doc(hidden)]
 pub mod keyed;
+mod parent_span;
 #[cfg(feature = "typed")]
 mod partitions;
 mod randomness;

@@ -22,6 +22,7 @@ mod endpoints;
 mod keep_alive;
 mod late_attempts;
 mod messages;
+mod node_revision;
 mod pending_queries;
 mod reconnect;
 #[cfg(test)]
@@ -31,7 +32,7 @@ use std::{mem, time::Duration};
 
 use quorate_protocol::{
     Capabilities, CreationKey, Generation, Nonce, RequestId, SessionId, SessionSecret,
-    v2::ClientMessage,
+    v2::{ClientMessage, ParentSpan},
 };
 use tokio::{
     sync::{broadcast, oneshot},
@@ -45,12 +46,14 @@ use self::{
     endpoints::Endpoints,
     keep_alive::KeepAlive,
     late_attempts::UnansweredAttempts,
+    node_revision::NodeRevision,
     pending_queries::PendingQueries,
     reconnect::{FirstContact, RetryTarget},
 };
 use crate::{
     AttemptError, CallError, ClientEvent, ClientEventKind, CloseError, ConnectError,
     ConnectionState, SessionEndReason, Topology, TransportError,
+    parent_span::{self, OutgoingMessage},
     randomness::{self, Randomness},
     session_deadline::Confirmation,
 };
@@ -105,6 +108,7 @@ pub(crate) enum SessionEvent {
     },
     Query {
         kind: QueryKind,
+        parent: Option<ParentSpan>,
         deadline: Instant,
     },
     /// Count the commands that wait for an outcome.
@@ -128,6 +132,15 @@ pub(crate) enum SessionEvent {
 }
 
 impl SessionEvent {
+    fn has_parent_span(&self) -> bool {
+        match self {
+            Self::Call(QueuedCommand { parent, .. }) | Self::Query { parent, .. } => {
+                parent.is_some()
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the event for [`Client::events`](crate::Client::events), if there is one. A received frame has none
     /// here, because it is reported only after it was decoded.
     fn kind(&self) -> Option<ClientEventKind> {
@@ -221,6 +234,7 @@ pub(crate) struct Session {
     confirmations: Confirmations,
     commands: Commands,
     queries: PendingQueries,
+    node_revision: NodeRevision,
     /// The requests from the cluster that the application has got, and has handled.
     deliveries: SharedDeliveries,
     actions: Vec<SessionAction>,
@@ -258,6 +272,7 @@ impl Session {
                 config.reports_query_ids,
                 randomness::first_correlation(&mut *randomness),
             ),
+            node_revision: NodeRevision::Unneeded,
             deliveries: SharedDeliveries::default(),
             actions: Vec::new(),
             events: Some(events),
@@ -323,6 +338,9 @@ impl Session {
         if let Some(kind) = event.kind() {
             self.report(|| kind);
         }
+        if event.has_parent_span() {
+            self.node_revision.traced_call_added();
+        }
         match event {
             SessionEvent::Connect { deadline, reply } => self.connect(now, deadline, reply),
             SessionEvent::Call(command) => match self.end() {
@@ -333,9 +351,9 @@ impl Session {
                 Some(end) => drop(reply.send(Err(session_ended(end, Some(request_id))))),
                 None => self.commands.wait_again(request_id, deadline, reply),
             },
-            SessionEvent::Query { kind, deadline } => match self.end() {
+            SessionEvent::Query { kind, parent, deadline } => match self.end() {
                 Some(end) => kind.fail(session_ended(end, None)),
-                None => self.queries.add(now, kind, deadline),
+                None => self.queries.add(now, kind, parent, deadline),
             },
             SessionEvent::Pending { reply } => drop(reply.send(self.commands.pending())),
             SessionEvent::Disconnect { reply } => {
@@ -359,29 +377,30 @@ impl Session {
 
     /// Returns the next frame to send, or `None` if there is nothing to send now.
     pub(crate) fn next_frame(&mut self, now: Instant) -> Option<Vec<u8>> {
-        let message = self.next_message(now)?;
-        self.report(|| ClientEventKind::Sent(message.name()));
-        Some(message.encode().expect("payloads and capabilities are within limits"))
+        let outgoing = self.next_message(now)?;
+        self.report(|| ClientEventKind::Sent(outgoing.message.name()));
+        let frame = outgoing.encode(self.node_revision.at_least());
+        Some(frame.expect("payloads and capabilities are within limits"))
     }
 
     /// Chooses the next message. While connected, the order is: acknowledgement, keep-alive, close, commands, queries.
-    fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
+    fn next_message(&mut self, now: Instant) -> Option<OutgoingMessage> {
         match &mut self.phase {
             SessionPhase::RequestingSession { message, .. } => {
                 let message = message.take()?;
                 self.attempts.sent(now);
                 self.confirmations.session_requested(now);
-                Some(*message)
+                Some((*message).into())
             }
             SessionPhase::Connected { keep_alive, must_acknowledge } => {
                 if *must_acknowledge {
                     *must_acknowledge = false;
                     let up_to = self.deliveries.lock().acknowledged();
-                    return Some(ClientMessage::Acknowledge { up_to });
+                    return Some(ClientMessage::Acknowledge { up_to }.into());
                 }
                 if let Some(timestamp) = keep_alive.take_due() {
                     self.confirmations.keep_alive_sent(now, timestamp);
-                    return Some(ClientMessage::KeepAlive { timestamp });
+                    return Some(ClientMessage::KeepAlive { timestamp }.into());
                 }
                 // A closing session sends `CloseSession` once for each connection, and no more commands or queries.
                 if let Some(close) = &mut self.close {
@@ -389,13 +408,22 @@ impl Session {
                         return None;
                     }
                     close.is_sent = true;
-                    return Some(ClientMessage::CloseSession);
+                    return Some(ClientMessage::CloseSession.into());
+                }
+                match self.node_revision {
+                    NodeRevision::MustAsk => {
+                        self.node_revision = NodeRevision::Asked;
+                        keep_alive.request_sent(now, Duration::ZERO);
+                        return Some(parent_span::revision_request().into());
+                    }
+                    NodeRevision::Asked => return None,
+                    NodeRevision::Unneeded | NodeRevision::Known(_) => {}
                 }
                 let command = self.commands.next_message(now);
-                let message = command.or_else(|| self.queries.next_message(now))?;
+                let outgoing = command.or_else(|| self.queries.next_message(now))?;
                 // The node must now answer in time, or the client leaves it. A large message extends that time.
-                keep_alive.request_sent(now, transfer_time(&message));
-                Some(message)
+                keep_alive.request_sent(now, transfer_time(&outgoing.message));
+                Some(outgoing)
             }
             _ => None,
         }

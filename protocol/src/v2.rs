@@ -62,6 +62,12 @@
 //! 16  ChainLink         chain 16 bytes, number u64, batch u64, begins_batch u8, the whole frame of a KeyedCommand
 //! ```
 //!
+//! From revision 4 on, a [`ParentSpan`] can stand before a call and all its other prefixes:
+//!
+//! ```text
+//! 17  ParentSpan        trace_id 16 bytes, span_id 8 bytes, flags u8 (1: sampled), the whole frame of a call
+//! ```
+//!
 //! A node sends these messages to a client. [`ServerMessage`] explains them, and [`RejectReason`] and
 //! [`SessionCloseReason`] have the numbers of the reasons:
 //!
@@ -104,6 +110,7 @@
 mod chain;
 mod client;
 mod outcome;
+mod parent_span;
 mod revision;
 mod sequence;
 mod server;
@@ -113,6 +120,7 @@ mod user;
 pub use chain::ChainLink;
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
 pub use outcome::{Outcome, trap_name};
+pub use parent_span::ParentSpan;
 pub use revision::Revision;
 pub use sequence::SequencePosition;
 pub use server::{RejectReason, ServerMessage, SessionCloseReason};

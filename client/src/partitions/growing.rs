@@ -74,7 +74,11 @@ impl Growing {
     pub(super) async fn send(&self, request: Request) -> Outcome {
         let call_timeout = self.sessions.newest().clients[0].call_timeout;
         let (reply, outcome) = oneshot::channel();
-        lane::forward(&self.lanes, Call { request, deadline: deadline(call_timeout), reply });
+        let context = opentelemetry::Context::current();
+        lane::forward(
+            &self.lanes,
+            Call { request, context, deadline: deadline(call_timeout), reply },
+        );
         outcome.await.unwrap_or_else(|_| Err(CallError::Stopped.into()))
     }
 }

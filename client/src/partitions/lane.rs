@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use opentelemetry::Context;
+use opentelemetry::trace::FutureExt as _;
 use quorate_guest::Error;
 use quorate_layout::calls::DESCRIBE_QUERY;
 use quorate_layout::place::ExpectedPlace;
@@ -46,6 +48,8 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) request: Request,
+    /// Has the caller's span, which the lane's task does not inherit.
+    pub(super) context: Context,
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Outcome>,
 }
@@ -307,7 +311,7 @@ async fn send(client: &Client, mut call: Call, number: u64) -> CallEnding {
         biased;
         // The caller has stopped waiting.
         () = call.reply.closed() => None,
-        result = call.request.send_to(&client) => Some(result),
+        result = call.request.send_to(&client).with_context(call.context.clone()) => Some(result),
     };
     let may_have_effect = match result {
         Some(Err(error)) if is_interruption(&error) => {

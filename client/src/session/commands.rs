@@ -21,14 +21,14 @@ use std::{
 use quorate_protocol::{
     CommitIndex, RequestId,
     limits::{COMMAND_BYTES_MAX, SESSION_PENDING_BYTES_MAX, SESSION_PENDING_MAX},
-    v2::{ClientMessage, Outcome},
+    v2::{ClientMessage, Outcome, ParentSpan},
 };
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{backoff::Backoff, reconnect::RetryTarget};
 use crate::{
     AppliedCommand, CallError, CallRejection, NotAppliedReason, SessionEndReason,
-    randomness::Randomness,
+    parent_span::OutgoingMessage, randomness::Randomness,
 };
 
 type CallResult = Result<AppliedCommand, CallError>;
@@ -44,6 +44,7 @@ const RESEND_DOUBLINGS_MAX: u32 = 3;
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
     pub(crate) payload: Vec<u8>,
+    pub(crate) parent: Option<ParentSpan>,
     pub(crate) deadline: Instant,
     pub(crate) reply: CallReply,
 }
@@ -63,6 +64,7 @@ enum Intent {
 #[derive(Debug)]
 struct SentCommand {
     payload: Vec<u8>,
+    parent: Option<ParentSpan>,
     deadline: Instant,
     /// `None` once the call has failed because its deadline passed.
     reply: Option<CallReply>,
@@ -248,7 +250,8 @@ impl Commands {
     /// Schedules a `Void` for a command of the earlier process.
     fn ask_for_inherited_outcome(&mut self, id: u64, deadline: Instant, reply: CallReply) {
         let intent = Intent::AskForOutcome;
-        let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), intent };
+        let sent =
+            SentCommand { payload: Vec::new(), parent: None, deadline, reply: Some(reply), intent };
         self.sent.insert(id, sent);
         self.cursor = self.cursor.min(id);
         self.add_deadline(deadline);
@@ -295,7 +298,7 @@ impl Commands {
     }
 
     /// Returns the next command to send, or `None` if there is nothing to send now.
-    pub(super) fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
+    pub(super) fn next_message(&mut self, now: Instant) -> Option<OutgoingMessage> {
         if self.paused_until.is_some_and(|until| now < until) {
             return None;
         }
@@ -310,21 +313,22 @@ impl Commands {
         let request = RequestId(*id);
         self.cursor = id + 1;
         self.resend_at.get_or_insert(now + self.request_timeout);
-        Some(match sent.intent {
+        let message = match sent.intent {
             Intent::Execute => {
                 ClientMessage::Command { request, lowest_pending, payload: sent.payload.clone() }
             }
             Intent::Cancel(_) | Intent::AskForOutcome => {
                 ClientMessage::Void { request, lowest_pending }
             }
-        })
+        };
+        Some(OutgoingMessage { message, parent: sent.parent })
     }
 
     /// Gives the next id to the oldest queued command, and moves it to `sent`. Commands whose caller has gone, or whose
     /// deadline has passed, fail instead. Returns `None` if no command is left.
     fn assign_id(&mut self, now: Instant) -> Option<()> {
         loop {
-            let QueuedCommand { payload, deadline, reply } = self.queued.pop_front()?;
+            let QueuedCommand { payload, parent, deadline, reply } = self.queued.pop_front()?;
             if reply.is_closed() || deadline <= now {
                 self.bytes -= payload.len();
                 let reason = NotAppliedReason::Deadline;
@@ -332,7 +336,7 @@ impl Commands {
                 continue;
             }
             let intent = Intent::Execute;
-            let sent = SentCommand { payload, deadline, reply: Some(reply), intent };
+            let sent = SentCommand { payload, parent, deadline, reply: Some(reply), intent };
             self.sent.insert(self.next_id, sent);
             self.next_id += 1;
             return Some(());

@@ -17,9 +17,10 @@ use super::{
     confirmations::certain_lifetime,
     delivery_tracker::Delivery,
     keep_alive::KeepAlive,
+    node_revision::NodeRevision,
     reconnect::{RECONNECT_PAUSE_MAX, RetryTarget},
 };
-use crate::{AttemptError, ClientEventKind, SessionEndReason, Topology};
+use crate::{AttemptError, ClientEventKind, SessionEndReason, Topology, parent_span};
 
 /// A new leader keeps the session for one session timeout, and the client must find it within that time. So a
 /// pause between two attempts is at most the session timeout divided by this number.
@@ -50,7 +51,9 @@ impl Session {
         }
         if let SessionPhase::Connected { keep_alive, .. } = &mut self.phase {
             // Any message shows that the node is alive.
-            let is_waiting = self.commands.has_unanswered() || self.queries.has_unanswered();
+            let is_waiting = self.commands.has_unanswered()
+                || self.queries.has_unanswered()
+                || self.node_revision == NodeRevision::Asked;
             keep_alive.message_received(now, is_waiting);
         }
     }
@@ -127,6 +130,7 @@ impl Session {
             self.commands.abandon_sent(last_executed);
         }
         self.queries.connected(now);
+        self.node_revision.connected();
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         self.backoff.set_delay_max((timeout / PAUSES_PER_SESSION_TIMEOUT).min(RECONNECT_PAUSE_MAX));
         let lifetime =
@@ -245,7 +249,10 @@ impl Session {
                 self.query_answered(now, correlation, applied_index, outcome);
             }
             ServerMessage::Topology { nonce, leader, members } => {
-                self.queries.topology_answered(nonce, Topology { leader, members });
+                match parent_span::revision_in(nonce) {
+                    Some(revision) => self.node_revision = NodeRevision::Known(revision),
+                    None => self.queries.topology_answered(nonce, Topology { leader, members }),
+                }
             }
             ServerMessage::TopologyChanged { leader, members } => {
                 self.endpoints.learn(&members);

@@ -13,7 +13,7 @@ use std::{
 use quorate_protocol::{
     LogIndex, Nonce, RequestId,
     limits::{COMMAND_BYTES_MAX, SESSION_PENDING_BYTES_MAX, SESSION_PENDING_MAX},
-    v2::{ClientMessage, Consistency, Outcome},
+    v2::{ClientMessage, Consistency, Outcome, ParentSpan},
 };
 use tokio::{sync::oneshot, time::Instant};
 
@@ -21,6 +21,7 @@ use super::{backoff::Backoff, commands::RESEND_PAUSE_MAX, reconnect::RetryTarget
 use crate::{
     CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology,
     keyed::{KeyedAnswer, KeyedCommand},
+    parent_span::OutgoingMessage,
     randomness::Randomness,
 };
 
@@ -64,6 +65,7 @@ impl QueryKind {
 #[derive(Debug)]
 struct PendingQuery {
     kind: QueryKind,
+    parent: Option<ParentSpan>,
     deadline: Instant,
     /// Time to send the query, for the first time or again.
     send_at: Instant,
@@ -117,7 +119,13 @@ impl PendingQueries {
     }
 
     /// Adds a query, or fails its call if a limit is exceeded.
-    pub(super) fn add(&mut self, now: Instant, kind: QueryKind, deadline: Instant) {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        kind: QueryKind,
+        parent: Option<ParentSpan>,
+        deadline: Instant,
+    ) {
         let bytes = kind.bytes();
         if let Some(reason) = self.exceeded_limit(bytes) {
             return kind.fail(CallError::NotApplied { reason });
@@ -128,7 +136,8 @@ impl PendingQueries {
         self.bytes += bytes;
         self.send_times.insert((now, correlation));
         self.deadlines.insert((deadline, correlation));
-        let query = PendingQuery { kind, deadline, send_at: now, is_at_node: false, backoff };
+        let query =
+            PendingQuery { kind, parent, deadline, send_at: now, is_at_node: false, backoff };
         self.queries.insert(correlation, query);
     }
 
@@ -188,13 +197,13 @@ impl PendingQueries {
     }
 
     /// Returns the next query to send, or `None` if there is nothing to send now.
-    pub(super) fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
+    pub(super) fn next_message(&mut self, now: Instant) -> Option<OutgoingMessage> {
         let correlation = self.next_due(now)?;
         // The query stays pending, and is sent again if it has no answer by then.
         self.reschedule(correlation, now + self.request_timeout);
         let query = self.queries.get_mut(&correlation)?;
         query.is_at_node = true;
-        Some(match &query.kind {
+        let message = match &query.kind {
             QueryKind::Module { consistency, payload, .. } => ClientMessage::Query {
                 correlation,
                 consistency: *consistency,
@@ -206,7 +215,8 @@ impl PendingQueries {
                 let nonce = nonce.expect("no correlation number is 0");
                 ClientMessage::TopologyRequest { nonce }
             }
-        })
+        };
+        Some(OutgoingMessage { message, parent: query.parent })
     }
 
     /// Handles the answer to a query: passes it to the caller, or schedules the query again after a pause. Returns

@@ -6,6 +6,7 @@
 mod calls;
 mod connection;
 mod model;
+mod traces;
 
 use quorate_protocol::{
     CommitIndex, LogIndex, NodeId,
@@ -197,7 +198,7 @@ impl TestSession {
         let (reply, answer) = oneshot::channel();
         let payload = payload.to_vec();
         let deadline = self.now + CALL_TIMEOUT;
-        self.event(SessionEvent::Call(QueuedCommand { payload, deadline, reply }));
+        self.event(SessionEvent::Call(QueuedCommand { payload, parent: None, deadline, reply }));
         answer
     }
 
@@ -214,7 +215,7 @@ impl TestSession {
         let consistency = Consistency::Linearizable;
         let payload = b"q".to_vec();
         let kind = QueryKind::Module { consistency, payload, reply };
-        self.event(SessionEvent::Query { kind, deadline: self.now + CALL_TIMEOUT });
+        self.event(SessionEvent::Query { kind, parent: None, deadline: self.now + CALL_TIMEOUT });
         answer
     }
 

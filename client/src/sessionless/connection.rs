@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{FailedAttempt, NodeAnswer};
+use crate::parent_span::{self, OutgoingMessage};
 use crate::session::query_result;
 use crate::{CallError, NodeConnection, QueryAnswer, Topology};
 
@@ -56,6 +57,9 @@ struct Waiting {
     /// By correlation number.
     calls: BTreeMap<u64, oneshot::Sender<NodeAnswer>>,
     topology: Option<(Nonce, oneshot::Sender<Result<Topology, FailedAttempt>>)>,
+    /// `None` until the node has answered an announcement.
+    revision: Option<Revision>,
+    revision_waiters: Vec<oneshot::Sender<Revision>>,
     /// Includes the empty frames, which say that a longer one is arriving.
     frames_received: u64,
     /// The time of the last empty frame.
@@ -109,6 +113,19 @@ impl CallConnection {
         answer.await.map_err(|_| FailedAttempt::unknown(ENDED))?
     }
 
+    /// Returns the node's revision, and asks for it if necessary. Has no time limit.
+    pub async fn revision(&self) -> Result<Revision, FailedAttempt> {
+        let known = self.waiting.lock().as_ref().and_then(|waiting| waiting.revision);
+        if let Some(revision) = known {
+            return Ok(revision);
+        }
+        let (reply, answer) = oneshot::channel();
+        self.waiting.add(|waiting| waiting.revision_waiters.push(reply))?;
+        let frame = Revision::NEWEST.announcement().encode();
+        self.send_frame(frame.map_err(FailedAttempt::not_sent)?).await?;
+        answer.await.map_err(|_| FailedAttempt::not_sent(ENDED))
+    }
+
     /// Runs a query. The inner error holds for a repeat too, and names `request_id`. Has no time limit.
     pub async fn query(
         &self,
@@ -118,7 +135,10 @@ impl CallConnection {
         payload: Vec<u8>,
     ) -> Result<Result<QueryAnswer, CallError>, FailedAttempt> {
         let bytes = payload.len();
-        let frame = ClientMessage::Query { correlation, consistency, payload }.encode();
+        let parent = parent_span::current();
+        let revision = if parent.is_some() { self.revision().await? } else { Revision::FIRST };
+        let message = ClientMessage::Query { correlation, consistency, payload };
+        let frame = OutgoingMessage { message, parent }.encode(revision);
         let call = Call { correlation, frame: frame.map_err(FailedAttempt::not_sent)? };
         let answer = self.send(call).await?.await.map_err(|_| FailedAttempt::unknown(ENDED))?;
         query_result(request_id, LogIndex(answer.index), answer.outcome, bytes)
@@ -288,6 +308,11 @@ impl Waiting {
             Ok(ServerMessage::Topology { nonce, leader, members }) => {
                 if let Some((_, reply)) = self.topology.take_if(|(asked, _)| *asked == nonce) {
                     let _ = reply.send(Ok(Topology { leader, members }));
+                } else if let Some(revision) = parent_span::revision_in(nonce) {
+                    self.revision = Some(revision);
+                    for reply in self.revision_waiters.drain(..) {
+                        let _ = reply.send(revision);
+                    }
                 }
             }
             Ok(_) => {}
@@ -305,9 +330,11 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::v2::Outcome;
+    use opentelemetry::trace::FutureExt as _;
+    use quorate_protocol::v2::{Outcome, ParentSpan};
 
     use super::*;
+    use crate::parent_span::tests::{PARENT, context_of};
     use crate::sessionless::FailureKind;
 
     /// The leader answers the call after it has answered `probes` of three probes. Returns true if the call gets that
@@ -347,6 +374,25 @@ mod tests {
     async fn connection_ends_if_the_leader_falls_silent_or_the_majority_is_lost() {
         assert!(!survives(1, true).await);
         assert!(!survives(3, false).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn query_has_its_parent_span_unless_the_node_is_older() {
+        for (revision, expected) in [(Revision::NEWEST, Some(PARENT)), (Revision(3), None)] {
+            let (outgoing, mut received) = mpsc::channel(1);
+            let (answers, incoming) = mpsc::channel(1);
+            let connection = CallConnection::spawn(NodeConnection { outgoing, incoming });
+            let node = async move {
+                received.recv().await;
+                let nonce = revision.answer();
+                let topology = ServerMessage::Topology { nonce, leader: None, members: Vec::new() };
+                answers.send(topology.encode().unwrap()).await.unwrap();
+                received.recv().await.unwrap()
+            };
+            let query = connection.query(1, None, Consistency::Stale, b"q".to_vec());
+            let (_, frame) = tokio::join!(query.with_context(context_of(PARENT)), node);
+            assert_eq!(ParentSpan::decode(&frame).ok().map(|(parent, _)| parent), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

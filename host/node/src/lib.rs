@@ -16,6 +16,7 @@ mod node;
 mod raft_group;
 pub mod repair;
 mod settings;
+mod span_export;
 mod split_progress;
 mod stalls;
 mod start;

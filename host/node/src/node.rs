@@ -34,6 +34,7 @@ use crate::identity::NodeIdentity;
 use crate::leader_proxy::LeaderProxy;
 use crate::raft_group::RaftGroup;
 use crate::settings::{Environment, Settings};
+use crate::span_export::SpanExport;
 use crate::start::error::StartError;
 use crate::start::file_descriptors::ConnectionLimits;
 use crate::start::listeners::Listeners;
@@ -68,6 +69,7 @@ pub struct Node {
     /// Tells `tasks` to end.
     stop: watch::Sender<bool>,
     tasks: Vec<TaskHandle>,
+    span_export: Option<SpanExport>,
 }
 
 impl Node {
@@ -137,6 +139,8 @@ impl Node {
             admin_state.http.get_or_init(|| Arc::downgrade(api));
         }
 
+        let span_export = SpanExport::start(&config.cluster.name, node, &driver).await;
+
         // Start the Raft group. Until it runs, `peer_service` refuses the calls of other nodes.
         let settings =
             Settings::from_config(node, &config, client_address, raft_address, admin.address());
@@ -152,6 +156,7 @@ impl Node {
             modules: failpoint::add_to(engine.clone()).map_err(StartError::Engine)?,
             genesis,
             metrics,
+            tracer: span_export.as_ref().map(SpanExport::tracer),
             apply_status,
             module_log,
         };
@@ -200,6 +205,7 @@ impl Node {
             client_socket,
             stop,
             tasks,
+            span_export,
         })
     }
 
@@ -292,6 +298,9 @@ impl Node {
         self.admin.shutdown().await;
         if let Some(server) = self.health {
             server.shutdown().await;
+        }
+        if let Some(export) = self.span_export {
+            export.stop().await;
         }
         stopped
     }

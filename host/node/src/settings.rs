@@ -18,6 +18,7 @@ use quorate_raft::network::Transport;
 use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
+use quorate_runtime::spans::Tracer;
 use quorate_storage::disk::Disk;
 use quorate_storage::{log, state};
 use tokio::sync::mpsc;
@@ -186,6 +187,8 @@ pub struct Environment {
     /// The limits and the first module of a new cluster.
     pub genesis: Arc<Genesis>,
     pub metrics: Arc<Metrics>,
+    /// `None` if this node exports no spans.
+    pub tracer: Option<Tracer>,
     pub apply_status: Arc<ApplyStatus>,
     pub module_log: ModuleLog,
 }

@@ -1,5 +1,5 @@
 //! The base of all parts of a node: [`drive`] has the clock, randomness, tasks and threads,
-//! [`metrics`] has the counters that operators can read.
+//! [`metrics`] has the counters that operators can read, and [`spans`] records traces.
 //!
 //! A simulation replaces the clock and runs the tasks of a whole cluster on one thread.
 //!
@@ -10,4 +10,5 @@ pub mod drive;
 pub mod error_chain;
 pub mod metrics;
 mod process;
+pub mod spans;
 pub mod text;

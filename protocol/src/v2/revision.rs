@@ -28,9 +28,11 @@ pub struct Revision(pub u16);
 impl Revision {
     /// Revision of a client or node that announces none.
     pub const FIRST: Self = Self(1);
-    /// Revision of this crate. Revision 2 adds [`Outcome::DiskFull`], and 3 adds
-    /// [`Outcome::TooManyKeys`].
-    pub const NEWEST: Self = Self(3);
+    /// Revision from which a node accepts a [`ParentSpan`](super::ParentSpan).
+    pub const PARENT_SPANS: Self = Self(4);
+    /// Revision of this crate. Revision 2 adds [`Outcome::DiskFull`], 3 adds
+    /// [`Outcome::TooManyKeys`], and 4 is [`Self::PARENT_SPANS`].
+    pub const NEWEST: Self = Self(4);
 
     /// Returns the message with which a client announces this revision.
     #[must_use]

@@ -109,6 +109,7 @@ impl NodeSetup {
             modules: engine,
             genesis,
             metrics: Arc::new(Metrics::new()),
+            tracer: None,
             apply_status: Arc::default(),
             module_log,
         };

@@ -59,8 +59,13 @@ const PERMITTED: &[(&str, &str)] = &[
 ];
 
 /// Libraries that only one crate may use, each with that crate.
-const OWNERS: [(&str, &str); 4] =
-    [("openraft", "raft"), ("redb", "storage"), ("wasmtime", "engine"), ("zeromq", "client")];
+const OWNERS: [(&str, &str); 5] = [
+    ("openraft", "raft"),
+    ("opentelemetry-otlp", "node"),
+    ("redb", "storage"),
+    ("wasmtime", "engine"),
+    ("zeromq", "client"),
+];
 
 /// The crates in these directories are not part of the product.
 const OTHER_DIRECTORIES: [&str; 3] = ["modules", "tests", "tools"];

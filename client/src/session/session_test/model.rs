@@ -299,7 +299,12 @@ impl RandomRun {
         let payload = (self.calls.len() as u64).to_be_bytes().to_vec();
         // So far away that no call fails by its deadline.
         let deadline = self.test.now + Duration::from_secs(1_000_000);
-        self.test.event(SessionEvent::Call(QueuedCommand { payload, deadline, reply }));
+        self.test.event(SessionEvent::Call(QueuedCommand {
+            payload,
+            parent: None,
+            deadline,
+            reply,
+        }));
         self.calls.push(call);
     }
 
