@@ -39,6 +39,7 @@ mod retries;
 mod scenarios;
 mod security;
 mod terminal;
+mod traces;
 mod typescript;
 mod upgrades;
 mod users;

@@ -102,6 +102,7 @@ impl Cluster {
         for id in cluster.ids() {
             cluster.set_failpoint(id, settings.failpoint.as_deref());
             let node = cluster.node_mut(id);
+            node.variables.extend(settings.variables.iter().cloned());
             node.relay = settings.relay.map(|start_relay| start_relay(node.raft)).transpose()?;
         }
         for id in cluster.ids() {

@@ -38,6 +38,12 @@ impl Environment {
         Self::python_with(name, "import openapi_spec_validator", "openapi-spec-validator>=0.9,<1")
     }
 
+    /// Installs OpenTelemetry's own decoder of OTLP.
+    pub(crate) fn opentelemetry() -> Self {
+        let check = "import opentelemetry.proto.collector.trace.v1.trace_service_pb2";
+        Self::python_with("python-opentelemetry-proto-1", check, "opentelemetry-proto>=1.46,<2")
+    }
+
     /// Installs the compiler of Zig.
     pub(crate) fn zig() -> Self {
         Self::python_with("python-ziglang-0.17", "import ziglang", "ziglang>=0.17,<0.18")

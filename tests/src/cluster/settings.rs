@@ -42,6 +42,8 @@ pub struct Settings {
     pub data: Option<PathBuf>,
     /// Value of `QUORATE_FAILPOINT`, which names a point in the code at which the nodes fail. Needs a debug build.
     pub failpoint: Option<String>,
+    /// More environment variables for each node, with their values.
+    pub variables: Vec<(String, String)>,
     /// Starts a TCP proxy in front of the Raft address of a node, for example to delay traffic. Returns the address of
     /// the proxy, which the other nodes then call.
     pub relay: Option<fn(SocketAddr) -> Result<SocketAddr>>,
@@ -68,6 +70,7 @@ impl Default for Settings {
             election_timeout: [Duration::from_millis(500), Duration::from_secs(1)],
             data: None,
             failpoint: None,
+            variables: Vec::new(),
             relay: None,
         }
     }
