@@ -65,7 +65,7 @@ impl QueuedOperation {
     /// Returns an operation that no client has sent.
     pub(super) fn internal(operation: Operation, requester: Requester, now: Instant) -> Self {
         let request = RequestName::of_timer(&operation);
-        let origin = CallOrigin { asker: None, request, arrived_at: now };
+        let origin = CallOrigin { asker: None, request, traced: None, arrived_at: now };
         Self { operation, requester, function: None, origin }
     }
 }

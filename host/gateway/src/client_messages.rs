@@ -7,9 +7,7 @@
 
 use bytes::Bytes;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{
-    ClientMessage, Consistency, Outcome, SessionCloseReason, TraceId, UserMessage,
-};
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, SessionCloseReason, UserMessage};
 use quorate_protocol::{DecodeError, RequestId, Version};
 use quorate_runtime::metrics::{Reason, Slug};
 
@@ -65,7 +63,8 @@ impl Gateway {
                 // client if there is none.
                 let has_session = leader.binding(id).is_some();
                 if has_session {
-                    self.query(id, correlation, Consistency::Linearizable, None, None, payload);
+                    let envelope = Envelope::default();
+                    self.query(id, correlation, Consistency::Linearizable, None, envelope, payload);
                 }
             }
             // Version 1 has a message that requests nothing.
@@ -110,13 +109,9 @@ impl Gateway {
     }
 
     /// Passes a message to its handler.
-    fn handle_request(
-        &mut self,
-        id: ConnectionId,
-        message: ClientMessage,
-        Envelope { trace, position, link }: Envelope,
-    ) {
+    fn handle_request(&mut self, id: ConnectionId, message: ClientMessage, envelope: Envelope) {
         use ClientMessage as M;
+        let Envelope { parent, position, link, .. } = envelope;
         match message {
             M::TopologyRequest { nonce }
                 if nonce == link_nonce() && self.clients.may_be_node(id) =>
@@ -134,7 +129,7 @@ impl Gateway {
                 self.open_session(id, nonce, Opening::Continue(continuation));
             }
             M::Query { correlation, consistency, payload } => {
-                self.query(id, Correlation::V2(correlation), consistency, None, trace, payload);
+                self.query(id, Correlation::V2(correlation), consistency, None, envelope, payload);
             }
             M::KeyedCommand {
                 correlation,
@@ -156,14 +151,14 @@ impl Gateway {
                     sender,
                     payload,
                 };
-                self.keyed_command(id, correlation, command, trace);
+                self.keyed_command(id, correlation, command, envelope);
             }
             M::KeepAlive { timestamp } => match self.leader() {
                 Some(mut leader) => leader.keep_alive(id, timestamp),
                 None => self.redirect_session(id),
             },
             M::Command { request, lowest_pending, payload } => match self.leader() {
-                Some(mut leader) => leader.command(id, request, lowest_pending, payload),
+                Some(mut leader) => leader.command(id, request, lowest_pending, payload, parent),
                 None => self.redirect_command(id, request),
             },
             // The client abandons a command. Unless the command has run already, it never will.
@@ -186,12 +181,8 @@ impl Gateway {
     }
 
     /// Handles a command or query that a node sends on behalf of a user, whose login token the node has checked.
-    fn handle_for_user(
-        &mut self,
-        id: ConnectionId,
-        message: UserMessage,
-        Envelope { trace, position, .. }: Envelope,
-    ) {
+    fn handle_for_user(&mut self, id: ConnectionId, message: UserMessage, envelope: Envelope) {
+        let position = envelope.position;
         let connection = self.clients.connections.get(id);
         let may_name_users = match connection.and_then(|connection| connection.caller.as_ref()) {
             Some(caller) => caller.is_node(),
@@ -223,11 +214,12 @@ impl Gateway {
                     sender,
                     payload,
                 };
-                self.keyed_command(id, correlation, command, trace);
+                self.keyed_command(id, correlation, command, envelope);
             }
             UserMessage::Query { correlation, user, payload } => {
                 let correlation = Correlation::V2(correlation);
-                self.query(id, correlation, Consistency::Linearizable, Some(user), trace, payload);
+                let consistency = Consistency::Linearizable;
+                self.query(id, correlation, consistency, Some(user), envelope, payload);
             }
             // `UserMessage` is not exhaustive, so this arm is for a kind that the gateway does not handle.
             _ => self.close_for_protocol_error(id),
@@ -273,7 +265,7 @@ impl Gateway {
         correlation: Correlation,
         consistency: Consistency,
         user: Option<String>,
-        trace: Option<TraceId>,
+        Envelope { parent, trace, .. }: Envelope,
         payload: Vec<u8>,
     ) {
         if let Err(refusal) = self.admit_query(id, consistency, payload.len()) {
@@ -298,7 +290,9 @@ impl Gateway {
             (None, Correlation::V1(_)) => session.map(RequestName::Session),
         };
         let recipient = Recipient::Connection(id, correlation);
-        let query = PendingQuery { recipient, session, asker, function, name, payload, arrived_at };
+        let traced = self.deps.monitor.traced_call(parent);
+        let query =
+            PendingQuery { recipient, session, asker, function, name, traced, payload, arrived_at };
         if consistency == Consistency::Stale {
             self.accept_query(query);
         } else {

@@ -547,7 +547,7 @@ fn session_rejection(response: &Response) -> (RejectReason, String) {
 }
 
 /// Returns the outcome of a command, and the log entry that executed it.
-fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
+pub(super) fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
     match result {
         OperationResult::Responded { index, response } => {
             (Some(LogIndex(*index)), response_outcome(response))

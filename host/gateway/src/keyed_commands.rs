@@ -10,9 +10,7 @@ use quorate_core::idempotency::StoredKeys;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
-use quorate_protocol::v2::{
-    ChainLink, KeyLifetime, Outcome, SequencePosition, SessionClaim, TraceId,
-};
+use quorate_protocol::v2::{ChainLink, KeyLifetime, Outcome, SequencePosition, SessionClaim};
 use quorate_runtime::drive::Instant;
 
 use super::Gateway;
@@ -22,6 +20,7 @@ use super::connections::CommandId;
 use super::leader::Leader;
 use super::monitor::RequestName;
 use super::session_opening::{Continuation, check_claim, key_of_client};
+use super::wire::Envelope;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -57,7 +56,7 @@ impl Gateway {
         id: ConnectionId,
         correlation: u64,
         keyed: KeyedCommand,
-        trace: Option<TraceId>,
+        Envelope { parent, trace, .. }: Envelope,
     ) {
         let command = CommandId::Keyed(correlation);
         let bytes = keyed.payload.len();
@@ -65,8 +64,9 @@ impl Gateway {
             return self.clients.respond(id, command, None, self.clients.not_leader());
         };
         let name = trace.map_or(RequestName::Numbered(None, correlation), RequestName::Http);
+        let traced = leader.deps.monitor.traced_call(parent);
         match leader.keyed_operation(id, keyed) {
-            Ok(operation) => leader.push_command(id, command, bytes, operation, Some(name)),
+            Ok(operation) => leader.push_command(id, command, bytes, operation, Some(name), traced),
             Err(outcome) => leader.clients.refuse_command(id, command, outcome),
         }
     }

@@ -18,7 +18,7 @@ use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader_state::LeaderState;
 use super::module_queries::Asker;
-use super::monitor::{CallOrigin, RequestName};
+use super::monitor::{CallOrigin, RequestName, TracedCall};
 use super::reads::Reads;
 use super::source::Source;
 
@@ -49,6 +49,7 @@ impl Leader<'_> {
         operation: Operation,
         requester: Requester,
         name: Option<RequestName>,
+        traced: Option<Box<TracedCall>>,
     ) {
         let asker = match &operation {
             Operation::UserCommand { user, .. } => Asker::User(user.as_str().into()),
@@ -62,7 +63,8 @@ impl Leader<'_> {
         };
         let function = self.state.functions.of_operation(&operation).map(|function| function.id);
         let source = Source::of_operation(id, &asker, function, &operation);
-        let origin = CallOrigin { asker: Some(asker), request, arrived_at: self.deps.driver.now() };
+        let arrived_at = self.deps.driver.now();
+        let origin = CallOrigin { asker: Some(asker), request, traced, arrived_at };
         self.batcher.push(source, QueuedOperation { operation, requester, function, origin });
     }
 

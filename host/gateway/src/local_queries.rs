@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::answer_budget::SMALL_BYTES;
 use crate::handle::send_reply;
 use crate::module_queries::Asker;
-use crate::monitor::{FunctionId, RequestName};
+use crate::monitor::{FunctionId, RequestName, TracedCall};
 use crate::query_scheduler::{PendingQuery, Recipient};
 use crate::{Gateway, GatewayHandle};
 
@@ -24,6 +24,7 @@ pub struct LocalQuery {
     pub function: FunctionId,
     pub payload: Vec<u8>,
     pub request: TraceId,
+    pub traced: Option<Box<TracedCall>>,
     pub arrived_at: Instant,
     /// The room that the reader has [reserved](crate::answer_budget::Reader::reserve) for the answer.
     pub reserved_bytes: usize,
@@ -87,6 +88,7 @@ impl Gateway {
             asker: query.asker,
             function: Some(query.function),
             name: Some(RequestName::Http(query.request)),
+            traced: query.traced,
             payload: query.payload,
             arrived_at: query.arrived_at,
         });

@@ -32,7 +32,7 @@ use quorate_storage::state::StateStore;
 
 use crate::monitor::{
     CallEnd, CallEntry, CallMonitor, CallOrigin, EndedCall, FunctionId, ModuleFunctions,
-    RequestName,
+    RequestName, TracedCall,
 };
 use crate::{conversion_query, description};
 
@@ -84,6 +84,7 @@ impl Asker {
 pub struct QueryRequest {
     pub session: Option<SessionId>,
     pub name: Option<RequestName>,
+    pub traced: Option<Box<TracedCall>>,
     pub arrived_at: Option<Instant>,
 }
 
@@ -389,13 +390,14 @@ impl QueryInstance<'_> {
         let origin = &CallOrigin {
             asker: Some(asker.clone()),
             request: request.name,
+            traced: request.traced,
             arrived_at: request.arrived_at.unwrap_or(began),
         };
         let entry = CallEntry::Read(self.applied_index);
-        monitor.record(
-            &EndedCall { module: self.active.module, function: &function, origin, entry, end },
-            now,
-        );
+        let call =
+            EndedCall { module: self.active.module, function: &function, origin, entry, end };
+        monitor.record(&call, now);
+        monitor.trace_query(&call, began..now);
         Ok(ran.map_or_else(paused_outcome, outcome_of))
     }
 

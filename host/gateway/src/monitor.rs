@@ -1,5 +1,5 @@
-//! Accounts for each call of the module: in the metrics, in the verdict "busy", and with a log line if it has failed or
-//! was slow.
+//! Accounts for each call of the module: in the metrics, in the verdict "busy", in a span if it is traced, and with a
+//! log line if it has failed or was slow.
 //!
 //! Every node applies an entry, but only the node that has proposed it counts its calls. So followers count only their
 //! own queries, and a replay of the log counts nothing.
@@ -7,6 +7,7 @@
 mod functions;
 mod limits;
 mod lines;
+mod spans;
 mod unseen_failures;
 mod usage;
 
@@ -29,8 +30,10 @@ use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_raft::types::AppliedEntry;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{CallOutcome, Metrics};
+use quorate_runtime::spans::Tracer;
 
 pub use self::functions::{Function, FunctionId, Functions, ModuleFunctions};
+pub use self::spans::TracedCall;
 use self::unseen_failures::UnseenFailures;
 pub use self::usage::HighLoad;
 use self::usage::Usage;
@@ -45,6 +48,8 @@ const SLOW_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct CallMonitor {
     pub functions: Arc<Functions>,
+    /// `None` if this node exports no spans.
+    pub tracer: Option<Tracer>,
     engine: Arc<Engine>,
     driver: Driver,
     usage: Arc<Mutex<Usage>>,
@@ -57,6 +62,7 @@ pub struct CallOrigin {
     /// `None` for a call that no client has sent, such as that of a timer.
     pub asker: Option<Asker>,
     pub request: Option<RequestName>,
+    pub traced: Option<Box<TracedCall>>,
     pub arrived_at: Instant,
 }
 
@@ -160,11 +166,17 @@ impl CallEnd<'_> {
 }
 
 impl CallMonitor {
-    pub fn new(engine: Arc<Engine>, driver: Driver, metrics: Arc<Metrics>) -> Self {
+    pub fn new(
+        engine: Arc<Engine>,
+        driver: Driver,
+        metrics: Arc<Metrics>,
+        tracer: Option<Tracer>,
+    ) -> Self {
         let functions = Functions::new(Arc::clone(&engine), driver.clone(), Arc::clone(&metrics));
         let usage = Usage::new(metrics, driver.now());
         Self {
             functions: Arc::new(functions),
+            tracer,
             engine,
             driver,
             usage: Arc::new(Mutex::new(usage)),

@@ -38,11 +38,13 @@ impl Gateway {
                         };
                         monitor.record_entry(&functions, &entry.operations, &origins, applied);
                     }
+                    monitor.trace_entry(active, &entry.operations, &origins, submitted_at, &result);
                     CompletedEntry { term, submitted_at, requesters, load, result }
                 })),
                 // Raft has not taken the entry. Tell its requesters, and propose nothing more for now.
                 Err(error) => {
                     let result = Err(error);
+                    monitor.trace_entry(active, &entry.operations, &origins, submitted_at, &result);
                     return self.entry_completed(CompletedEntry {
                         term,
                         submitted_at,

@@ -25,7 +25,7 @@ use super::answer_budget::{AnswerBudget, answer_bytes};
 use super::client_socket::ConnectionId;
 use super::local_queries::LocalRecipient;
 use super::module_queries::{Asker, QueryRequest};
-use super::monitor::{FunctionId, RequestName};
+use super::monitor::{FunctionId, RequestName, TracedCall};
 use super::source::{Source, short_hash};
 use super::turns::{Cost, Forecast, Turns, share};
 use super::wire::Correlation;
@@ -57,6 +57,7 @@ pub(super) struct PendingQuery {
     /// `None` while the node knows no functions.
     pub(super) function: Option<FunctionId>,
     pub(super) name: Option<RequestName>,
+    pub(super) traced: Option<Box<TracedCall>>,
     pub(super) payload: Vec<u8>,
     pub(super) arrived_at: Instant,
 }
@@ -310,6 +311,7 @@ fn run_batch(
         let request = QueryRequest {
             session: query.session,
             name: query.name,
+            traced: query.traced,
             arrived_at: Some(query.arrived_at),
         };
         let outcome = runner.answer(request, &query.asker, &query.payload);
@@ -360,6 +362,7 @@ mod tests {
             asker: Asker::User(user.to_string().into()),
             function: Some(function(name)),
             name: None,
+            traced: None,
             payload: name.into(),
             arrived_at: quorate_runtime::drive::Driver::simulation(0, 0).now(),
         }

@@ -5,7 +5,7 @@
 
 use quorate_core::entry::{CommandHeader, Operation};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{Outcome, ServerMessage, SessionCloseReason};
+use quorate_protocol::v2::{Outcome, ParentSpan, ServerMessage, SessionCloseReason};
 use quorate_protocol::{RequestId, Version};
 
 use super::batcher::Requester;
@@ -13,7 +13,7 @@ use super::client_socket::ConnectionId;
 use super::clients::{DISK_FULL, OVERLOADED, TOO_LARGE};
 use super::connections::{CommandId, SessionBinding};
 use super::leader::Leader;
-use super::monitor::RequestName;
+use super::monitor::{RequestName, TracedCall};
 
 /// A larger command is refused while the disks are nearly full. Commands that free space are small.
 const SMALL_COMMAND_BYTES: usize = 16 << 10;
@@ -58,6 +58,7 @@ impl Leader<'_> {
         request: RequestId,
         lowest_pending: RequestId,
         payload: Vec<u8>,
+        parent: Option<ParentSpan>,
     ) {
         let Some(binding) = self.command_binding(id, lowest_pending) else { return };
         let SessionBinding { session, generation } = binding;
@@ -70,7 +71,8 @@ impl Leader<'_> {
             header: CommandHeader { session, generation, request, lowest_pending },
             payload,
         };
-        self.push_command(id, command, bytes, operation, None);
+        let traced = self.deps.monitor.traced_call(parent);
+        self.push_command(id, command, bytes, operation, None, traced);
     }
 
     /// Checks that a client may send a command of this size, with a session or an idempotency key.
@@ -87,7 +89,7 @@ impl Leader<'_> {
         let SessionBinding { session, generation } = binding;
         let operation =
             Operation::Void(CommandHeader { session, generation, request, lowest_pending });
-        self.push_command(id, CommandId::InSession(request), 0, operation, None);
+        self.push_command(id, CommandId::InSession(request), 0, operation, None, None);
     }
 
     /// Like [`Self::binding`]. Also notes that the client will repeat no command before `lowest_pending`, so that a
@@ -116,6 +118,7 @@ impl Leader<'_> {
         bytes: usize,
         operation: Operation,
         name: Option<RequestName>,
+        traced: Option<Box<TracedCall>>,
     ) {
         // A session's commands must run in order. So after `refuse_command`, its later commands are refused too, until
         // the client has sent this one again.
@@ -128,7 +131,7 @@ impl Leader<'_> {
         }
         let arrived_at = self.deps.driver.now();
         let requester = Requester::Command { connection: id, command, bytes, arrived_at };
-        self.push_for_client(id, operation, requester, name);
+        self.push_for_client(id, operation, requester, name, traced);
     }
 
     /// Handles a client's acknowledgement of the module's requests up to `up_to`.
@@ -138,7 +141,7 @@ impl Leader<'_> {
         if self.state.sessions.admit_acknowledgement(session, id, up_to) {
             let operation = Operation::Acknowledge { session, generation, up_to };
             let requester = Requester::Acknowledgement { session };
-            self.push_for_client(id, operation, requester, None);
+            self.push_for_client(id, operation, requester, None, None);
             // The client has room for more requests now, even before the acknowledgement is applied.
             self.send_requests(session);
         }
@@ -153,7 +156,7 @@ impl Leader<'_> {
             connection.is_closing = true;
             let operation = Operation::CloseSession { session, generation };
             let requester = Requester::CloseSession { connection: id };
-            self.push_for_client(id, operation, requester, None);
+            self.push_for_client(id, operation, requester, None, None);
         }
     }
 }

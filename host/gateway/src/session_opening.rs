@@ -259,7 +259,7 @@ impl Leader<'_> {
     ) {
         if let Some(connection) = self.clients.connections.get_mut(id) {
             connection.opening = Some(nonce);
-            self.push_for_client(id, operation, requester, None);
+            self.push_for_client(id, operation, requester, None, None);
         }
     }
 

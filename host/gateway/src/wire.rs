@@ -4,7 +4,7 @@
 //! This file also has the labels of outcomes and rejections in the metrics.
 
 use quorate_protocol::v2::{
-    ChainLink, ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage,
+    ChainLink, ClientMessage, Outcome, ParentSpan, RejectReason, SequencePosition, ServerMessage,
     SessionCloseReason, TraceId, UserMessage,
 };
 use quorate_protocol::{
@@ -14,6 +14,7 @@ use quorate_protocol::{
 /// The fields that can stand before a call.
 #[derive(Debug, Default)]
 pub(super) struct Envelope {
+    pub(super) parent: Option<ParentSpan>,
     pub(super) trace: Option<TraceId>,
     /// Set only for a numbered command.
     pub(super) position: Option<SequencePosition>,
@@ -71,11 +72,12 @@ fn take_prefix<'a, T>(
 }
 
 fn decode_v2(mut frame: &[u8]) -> Result<Request, DecodeError> {
+    let parent = take_prefix(&mut frame, ParentSpan::decode)?;
     let trace = take_prefix(&mut frame, TraceId::decode)?;
     let position = take_prefix(&mut frame, SequencePosition::decode)?;
     // A command is in a sequence or in a chain. With both, the frame has an unknown tag.
     let link = if position.is_none() { take_prefix(&mut frame, ChainLink::decode)? } else { None };
-    let envelope = Envelope { trace, position, link };
+    let envelope = Envelope { parent, trace, position, link };
     match ClientMessage::decode(frame) {
         Ok(message) => Ok(Request::Message { message, envelope }),
         // The messages for users have tags of their own.

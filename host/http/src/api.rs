@@ -17,6 +17,7 @@ use quorate_network::server;
 use quorate_network::tls::Tls;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Metrics, Reason, Slug, observe};
+use quorate_runtime::spans::Tracer;
 use quorate_zmtp::RateLimit;
 use tokio::sync::{Semaphore, watch};
 
@@ -207,6 +208,11 @@ impl Api {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.options.metrics
+    }
+
+    /// Returns `None` if this node exports no spans, or is still starting.
+    pub(crate) fn tracer(&self) -> Option<&Tracer> {
+        self.started.get()?.cluster.queries.monitor()?.tracer.as_ref()
     }
 
     pub(crate) fn stopping(&self) -> watch::Receiver<bool> {

@@ -12,14 +12,16 @@
 //! room for the response (`room.rs`), and a long command until the [link](quorate_gateway::links) has credit.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use quorate_client::sessionless::{
-    FailedAttempt, FailureKind, Frame, LEADER_CHANGING, NodeAnswer, SILENT,
+    CallConnection, FailedAttempt, FailureKind, Frame, LEADER_CHANGING, NodeAnswer, SILENT,
 };
 use quorate_core::module::ModuleHash;
 use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::answer_budget::{COUNTED_BYTES_MIN, HeldBytes};
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{Outcome, Revision};
+use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::backoff::{Backoff, STOP_TIME_MAX};
@@ -35,6 +37,8 @@ use crate::trace::Trace;
 /// Limit for the repeats of a numbered command that reaches the leader too early. The previous command may still be on
 /// its way, in a different request.
 const EARLY_REPEATS_MAX: u32 = 4;
+/// A traced command waits this long for the revision of a new connection. Then it goes without its span.
+const REVISION_TIME_MAX: Duration = Duration::from_millis(500);
 /// The text of the error if the time runs out while this node lacks log entries that the request needs.
 pub(crate) const BEHIND: &str = "this node is behind the leader";
 const NO_CREDIT: &str = "earlier commands still wait for the leader";
@@ -44,6 +48,7 @@ pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
     /// The client on whose behalf this node talks to the leader.
     client: ActingFor,
+    trace: &'a Trace,
     /// The client's *place*: the partition that it expects this cluster to be.
     place: NamedPlace,
     /// True if an attempt was lost, so that a leader may have executed it.
@@ -59,10 +64,16 @@ pub(crate) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) fn new(link: &'a LeaderLink, sender: &'a Sender, place: NamedPlace) -> Self {
+    pub(crate) fn new(
+        link: &'a LeaderLink,
+        sender: &'a Sender,
+        trace: &'a Trace,
+        place: NamedPlace,
+    ) -> Self {
         Self {
             link,
             client: sender.acting_for(),
+            trace,
             place,
             has_lost_one: false,
             may_have_reached_leader: false,
@@ -86,11 +97,11 @@ impl<'a> Attempts<'a> {
     pub(crate) async fn run(
         &mut self,
         api: &Api,
-        trace: &Trace,
         request: &RequestJson,
         room: &mut CallRoom<'_>,
         make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync,
     ) -> Result<NodeAnswer, RequestError> {
+        let trace = self.trace;
         let make_message = |correlation, module, payload| {
             trace.id.encode(&make_message(correlation, module, payload)?)
         };
@@ -254,6 +265,14 @@ impl<'a> Attempts<'a> {
     ) -> Result<NodeAnswer, FailedAttempt> {
         let connection =
             self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_sent)?;
+        let mut parent = self.trace.parent();
+        if parent.is_some() && !accepts_parent_spans(&connection).await {
+            parent = None;
+        }
+        let message = |correlation| match parent {
+            Some(parent) => parent.encode(&message(correlation)?),
+            None => message(correlation),
+        };
         self.may_have_reached_leader = true;
         // From here on, a timeout means that the leader has not answered.
         self.reason = SILENT.into();
@@ -274,4 +293,10 @@ impl<'a> Attempts<'a> {
         let has_majority = || self.link.cluster.lost_majority().is_none();
         connection.ask(message, on_sent, has_majority).await
     }
+}
+
+/// A leader of release 0.2.0 would close the connection at a parent span.
+async fn accepts_parent_spans(connection: &CallConnection) -> bool {
+    let answer = timeout(REVISION_TIME_MAX, connection.revision()).await;
+    matches!(answer, Ok(Ok(revision)) if revision >= Revision::PARENT_SPANS)
 }

@@ -123,10 +123,10 @@ async fn run_command(
         position,
     };
 
-    let mut attempts = Attempts::new(link, sender, place).in_turn(options.turn);
+    let mut attempts = Attempts::new(link, sender, trace, place).in_turn(options.turn);
     // `correlation` is the id by which this node recognises the leader's answer to an attempt.
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
-    let result = match attempts.run(api, trace, &request, room, make_message).await {
+    let result = match attempts.run(api, &request, room, make_message).await {
         Ok(answer) => read_leader_answer(api, cluster, sender, place, answer).await,
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),

@@ -45,14 +45,17 @@ impl<Peer: Sync> Handler<Peer> for ApiHandler {
         let api = &self.0;
         // `check_and_serve` runs steps 1 to 4, and the rest of this function is step 5.
         let (head, body) = request.into_parts();
-        let trace = Trace::begin(&head.headers, &api.driver);
         let mut body = Body::new(body).into_data_stream();
         let route = Route::named_by(head.uri.path());
+        let trace = Trace::begin(api, &head, route);
         let mut response = check_and_serve(api, &head, &trace, &mut body, connection).await;
         // The sender of a refused request may still be sending the body. Read it to its end, because a proxy would
         // close its connection if the response came earlier.
         if !response.status().is_success() {
             Box::pin(discard_body(api, body)).await;
+        }
+        if let Some(span) = &trace.span {
+            span.set_response(&response);
         }
         // An error response carries its `Problem` as an extension.
         if let Some(problem) = response.extensions_mut().remove::<Problem>() {

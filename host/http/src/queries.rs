@@ -109,6 +109,7 @@ impl Query<'_> {
                 function,
                 payload,
                 request: self.trace.id.clone(),
+                traced: self.trace.traced_call(),
                 arrived_at,
                 reserved_bytes: room.reserved_bytes(),
             };

@@ -122,6 +122,7 @@ impl RaftGroup {
             answer_budget,
             engine,
             genesis,
+            tracer,
             module_log,
             ..
         } = environment;
@@ -139,8 +140,8 @@ impl RaftGroup {
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
 
         // The parts that serve clients.
-        let monitor =
-            CallMonitor::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
+        let metrics = Arc::clone(&node.metrics);
+        let monitor = CallMonitor::new(Arc::clone(&engine), driver.clone(), metrics, tracer);
         // With `describing`, the node also answers the built-in queries, such as the one that describes the cluster.
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
             .describing(node.local_node.clone())

@@ -105,6 +105,10 @@ impl Span {
         }
     }
 
+    pub fn set_name(&mut self, name: String) {
+        self.span.update_name(name);
+    }
+
     pub fn set_text(&mut self, key: &'static str, text: impl Into<Cow<'static, str>>) {
         let text: Cow<'static, str> = text.into();
         self.span.set_attribute(KeyValue::new(key, text));

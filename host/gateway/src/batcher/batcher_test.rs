@@ -67,6 +67,7 @@ impl Test {
         let failure = (fuel == FUEL_PER_COMMAND).then_some(CallFailure::Trapped(Trap::OutOfFuel));
         let run = |call: &ExpectedCall| OperationRun {
             position: call.position,
+            began: self.now,
             took: SECOND,
             fuel,
             failure,

@@ -374,7 +374,7 @@ impl LiveStream {
 
     fn log_failure(&self, query: Option<&Query>, slug: &str) {
         let name = query.and_then(|query| function_name(&query.request.json)).unwrap_or_default();
-        let trace = Trace { id: self.request.clone(), began: self.api.driver.now() };
+        let trace = Trace { id: self.request.clone(), began: self.api.driver.now(), span: None };
         trace.log(&self.api, Some(&self.sender), FunctionKind::Query, &name, slug);
     }
 

@@ -10,7 +10,7 @@ use quorate_core::module::{
     CallResult, Export, Instance, ModuleHash, ModuleReturn, Modules, Trap, WithInstances,
 };
 use quorate_core::state::Fault;
-use quorate_runtime::drive::Driver;
+use quorate_runtime::drive::{Driver, Instant};
 
 /// The work of the module for one entry.
 #[derive(Debug, Clone, Default)]
@@ -25,6 +25,8 @@ pub struct ModuleTimes {
 #[derive(Debug, Clone, Copy)]
 pub struct OperationRun {
     pub position: u32,
+    /// The start of the first call, which may precede the commit of the entry.
+    pub began: Instant,
     /// The time of all calls.
     pub took: Duration,
     /// The fuel of the costliest call. A call is repeated after a trap, so a sum could exceed the limit.
@@ -102,9 +104,10 @@ impl Instance for TimedInstance {
         {
             let operations = &mut self.times.lock().operations;
             let failure = CallFailure::of(&result.outcome);
-            let mut run =
-                OperationRun { position: operation.position, took, fuel: result.fuel, failure };
+            let position = operation.position;
+            let mut run = OperationRun { position, began, took, fuel: result.fuel, failure };
             if let Some(earlier) = operations.pop_if(|last| last.position == run.position) {
+                run.began = earlier.began;
                 run.took += earlier.took;
                 run.fuel = run.fuel.max(earlier.fuel);
             }
