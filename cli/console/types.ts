@@ -397,6 +397,20 @@ export interface Rows extends DataSource {
   rows: Row[];
   /** The parameter `after` for the next page. Absent on the last page. */
   next?: string;
+  skipped?: SkippedRows;
+}
+
+/** The rows that a filter could not check, because the module cannot read them. */
+export interface SkippedRows {
+  rows: number;
+  "first-key": string;
+}
+
+/** The number of matching rows in one page of a search. */
+export interface RowCount extends DataSource {
+  count: number;
+  next?: string;
+  skipped?: SkippedRows;
 }
 
 /** An operator's change of one row, or another attempt for a failed job. */

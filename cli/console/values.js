@@ -11,7 +11,7 @@ import { dateAndTime, indented } from "./format.js";
 import { decodeEntry } from "./stored.js";
 
 /** The types of columns whose numbers are microseconds since 1970. */
-const TIME_TYPES = ["timestamp", "optional timestamp"];
+export const TIME_TYPES = ["timestamp", "optional timestamp"];
 /** The start of the year 9999. A larger number is not shown as a time. */
 const TIME_MS_MAX = Date.UTC(9999, 0);
 /** An opening quote, followed by plain characters and complete escapes, such as `\n` or `\u00e9`. */

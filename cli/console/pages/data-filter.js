@@ -1,12 +1,15 @@
-// The form that selects the rows of a collection: by their keys or through an index, with bounds and an order.
+// The form that selects the rows of a collection: by their keys or through an index, with bounds, an order and a
+// filter on their fields. The form also counts these rows.
 
 /** @import { Collection, Index } from "../types.js" */
-import { create } from "../elements.js";
+import { button } from "../actions.js";
+import { create, soft } from "../elements.js";
 import { dateAndTime } from "../format.js";
+import { columnOf, TIME_TYPES } from "../values.js";
 
 /**
  * The parameters for `/v1/data/rows`. The bounds apply to the field of `index`, or without one to the key.
- * @typedef {Partial<Record<"index" | "eq" | "prefix" | "from" | "to" | "descending", string>>} RowSelection
+ * @typedef {Partial<Record<"index" | "eq" | "prefix" | "from" | "to" | "where" | "descending", string>>} RowSelection
  */
 
 /** The title of each condition. */
@@ -69,13 +72,54 @@ function withExactTimes(bound, types, instant) {
 const boundField = (label) =>
   create("input", { type: "search", "aria-label": label, spellcheck: "false", autocomplete: "off" });
 
+/** Splits a condition of the filter into its field, its operator and its value. */
+const COMPARISON = /^([^=!<>]+)(<=|>=|=|<|>)(.*)$/;
+
+/**
+ * Converts a local time in a condition of the filter, as `withExactTimes` does in a bound. `=` becomes two conditions.
+ * @param {Collection} collection
+ * @param {string} condition
+ */
+function exactConditions(collection, condition) {
+  const [, field = "", operator = "", value = ""] = COMPARISON.exec(condition) ?? [];
+  const isTime = TIME_TYPES.includes(columnOf(collection, field.trim())?.type ?? "");
+  if (!isTime || !LOCAL_TIME.test(value.trim())) return [condition];
+  return (operator === "=" ? [">=", "<="] : [operator]).map((bound) => {
+    const instant = bound === ">=" || bound === "<" ? "first" : "last";
+    return field + bound + withExactTimes(value, ["timestamp"], instant);
+  });
+}
+
+/**
+ * Creates the inputs of the filter, one for each condition. Another input appears as soon as all are in use.
+ * @param {Collection} collection
+ */
+function createConditions(collection) {
+  const element = create("div", { class: "buttons filter" });
+  const texts = () => [...element.querySelectorAll("input")].map((input) => input.value.trim());
+  const offerInput = () => {
+    if (texts().includes("")) return;
+    const input = boundField("Filter");
+    input.placeholder = `Filter, such as ${collection.columns.at(0)?.names[0] ?? "value"}=…`;
+    input.oninput = offerInput;
+    element.append(input);
+  };
+  if (collection.codec === "json") offerInput();
+  const read = () => {
+    const conditions = texts().filter(Boolean);
+    return conditions.flatMap((condition) => exactConditions(collection, condition)).join("\n") || undefined;
+  };
+  return { element, read };
+}
+
 /**
  * Creates the form. `read` returns the parameters for `/v1/data/rows`.
  * @param {Collection} collection
- * @param {() => unknown} apply Called when the user wants to see the selected rows.
+ * @param {() => unknown} showRows Called when the user wants to see the selected rows.
+ * @param {(selection: RowSelection, isWanted: () => boolean) => Promise<string>} countRows
  * @returns {{ element: HTMLElement, read: () => RowSelection }}
  */
-export function createFilter(collection, apply) {
+export function createFilter(collection, showRows, countRows) {
   // `collection.key` has the types of the key's parts, or is null if they are unknown. A key without parts means that
   // the collection is a single value, so there is nothing to select.
   const hasOnlyOneValue = collection.key?.length === 0;
@@ -93,6 +137,13 @@ export function createFilter(collection, apply) {
     create("option", { value: "" }, "ascending"),
     create("option", { value: "true" }, "descending"),
   );
+
+  const conditions = createConditions(collection);
+  const countOutput = create("div", { "aria-live": "polite" });
+  const apply = () => {
+    countOutput.replaceChildren();
+    showRows();
+  };
 
   const chosenTypes = () => {
     const chosen = collection.indexes.find(({ name }) => name === index.value);
@@ -129,13 +180,23 @@ export function createFilter(collection, apply) {
     const to = boundOf(condition.value === "range" ? upperBound : value, "last");
     const isRange = condition.value === "range" || from !== to;
     const bounds = isRange ? { from, to } : { [condition.value]: from };
-    return { index: index.value || undefined, descending: order.value || undefined, ...bounds };
+    const where = conditions.read();
+    return { index: index.value || undefined, descending: order.value || undefined, where, ...bounds };
+  };
+  const count = async () => {
+    apply();
+    const result = soft("Counting …");
+    countOutput.replaceChildren(result);
+    // Another search or page removes `result`, which ends the count.
+    result.textContent = await countRows(read(), () => result.isConnected);
   };
   /** @param {Event} event */
   const onsubmit = (event) => {
     event.preventDefault();
     apply();
   };
-  const controls = [index, condition, value, upperBound, order, create("button", {}, "Search")];
-  return { element: create("form", { class: "buttons filter", onsubmit }, controls), read };
+  const actions = [create("button", {}, "Search"), button("Count", countOutput, count)];
+  const controls = [index, condition, value, upperBound, order, ...actions];
+  const firstLine = create("div", { class: "buttons filter" }, controls);
+  return { element: create("form", { onsubmit }, firstLine, conditions.element, countOutput), read };
 }

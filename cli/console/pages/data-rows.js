@@ -9,9 +9,10 @@
 /** @import { Column as TableColumn, Content } from "../elements.js" */
 /** @import { Listing } from "../pager.js" */
 /** @import { SourceView } from "../stored.js" */
-/** @import { Collection, Column, Entries, Entry, Row, Rows } from "../types.js" */
+/** @import { Collection, Column, Entries, Entry, Row, RowCount, Rows } from "../types.js" */
 /** @import { RowSelection } from "./data-filter.js" */
-import { badge, create, soft, table } from "../elements.js";
+import { badge, create, notice, soft, table } from "../elements.js";
+import { count, plural } from "../format.js";
 import { joinObject } from "../json-text.js";
 import { decodeEntry, readData } from "../stored.js";
 import { columnOf, valueView } from "../values.js";
@@ -33,20 +34,54 @@ export const collectionTitle = (name) => (name === "-" ? "(no collection)" : nam
  * @returns {Listing<Row>}
  */
 export function rowListing(cluster, collection, selection, source, openRow) {
-  const { eq, prefix, from, to } = selection;
-  const hasBounds = [eq, prefix, from, to].some((bound) => bound !== undefined);
-  const empty = hasBounds ? "No row matches." : "There are no rows.";
+  const { eq, prefix, from, to, where } = selection;
+  const isSelective = [eq, prefix, from, to, where].some((part) => part !== undefined);
+  const empty = isSelective ? "No row matches." : "There are no rows.";
+  /** @type {string | undefined} The first row that the filter has skipped, perhaps on a page without rows. */
+  let skippedKey;
   return {
     async read(after) {
       const page = await readRows(cluster, collection, selection, after);
       source.show(page);
+      if (after === undefined) skippedKey = undefined;
+      skippedKey ??= page.skipped?.["first-key"];
       return { items: page.rows, next: page.next };
     },
     view(rows) {
       const view = table(columnsFor(collection, selection, rows, openRow), rows, empty);
-      return create("div", { class: "rows", onclick: openClickedRow }, view);
+      const warning = `The filter skips rows that the module cannot read, such as ${skippedKey}.`;
+      return [
+        skippedKey !== undefined && notice("warning", warning),
+        create("div", { class: "rows", onclick: openClickedRow }, view),
+      ];
     },
   };
+}
+
+/**
+ * Counts the selected rows, and returns the result as text. Stops early if the result is no longer wanted.
+ * @param {Cluster} cluster
+ * @param {Collection} collection
+ * @param {RowSelection} selection
+ * @param {() => boolean} isWanted
+ */
+export async function countRows(cluster, collection, selection, isWanted) {
+  const parameters = { ...selection, collection: collection.name, count: "true" };
+  /** @type {RowCount[]} */
+  const pages = [];
+  do {
+    pages.push(await readData(cluster, "/v1/data/search", { ...parameters, after: pages.at(-1)?.next }));
+  } while (pages.at(-1)?.next !== undefined && isWanted());
+  const rows = pages.reduce((sum, page) => sum + page.count, 0);
+  const skipped = pages.reduce((sum, page) => sum + (page.skipped?.rows ?? 0), 0);
+  const later = pages.findLast(({ index }) => index !== pages[0].index);
+  const parts = [
+    `${plural(rows, "row")} at log entry ${count(pages[0].index)}`,
+    later && `the changes up to entry ${count(later.index)} are partly counted`,
+    skipped > 0 && `${plural(skipped, "unreadable row")} not checked`,
+    pages.some(({ stale }) => stale) && "not confirmed by a leader",
+  ];
+  return parts.filter(Boolean).join(" · ");
 }
 
 /**
@@ -62,7 +97,8 @@ async function readRows(cluster, collection, selection, after) {
   // prefix, it also needs the types of the key, to turn the text into bytes. Otherwise use `/v1/data/entries`, which
   // guesses the types.
   const hasUntypedPrefix = collection.key === null && selection.prefix !== undefined;
-  if (collection.kind !== "unknown" && !hasUntypedPrefix) {
+  // That route has no filter, so let the node refuse such a search instead of dropping the filter.
+  if ((collection.kind !== "unknown" && !hasUntypedPrefix) || selection.where !== undefined) {
     return readData(cluster, "/v1/data/rows", { ...page, ...selection });
   }
   /** @type {Entries} */

@@ -17,7 +17,7 @@ import { readCatalog, readOnce, readSizes, SourceView, showCatalogError } from "
 import { addRow, canStoreRows } from "./data-edit.js";
 import { createFilter } from "./data-filter.js";
 import { showRow } from "./data-row.js";
-import { collectionTitle, rowListing } from "./data-rows.js";
+import { collectionTitle, countRows, rowListing } from "./data-rows.js";
 
 /** Explains why the page shows less than it could, for the values of `Catalog.described` that need it. */
 const LIMITATIONS = new Map([
@@ -159,7 +159,9 @@ class DataPage {
     // `showRows` and `filter` need each other. `showRows` runs only after `filter` is set.
     const showRows = () =>
       this.#pager.show(rowListing(this.#cluster, collection, filter.read(), this.#source, openRow));
-    const filter = createFilter(collection, showRows);
+    const filter = createFilter(collection, showRows, (selection, isWanted) =>
+      countRows(this.#cluster, collection, selection, isWanted),
+    );
     const limitation = LIMITATIONS.get(this.#catalog?.described ?? "");
     const remark = limitation ? create("p", { class: "soft" }, prose(limitation)) : "";
     this.#content.replaceChildren(this.#title, filter.element, this.#pager.element, remark);

@@ -6,6 +6,7 @@ mod export;
 mod failed_jobs;
 mod get;
 pub(crate) mod list;
+mod search;
 mod source;
 
 use clap::Subcommand;
@@ -17,13 +18,13 @@ use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DataCommand {
-    /// List the collections, or the keys and values of one
+    /// List the collections, or list, search and count the rows of one
     #[command(after_help = list::HELP)]
     List(list::DataListArgs),
     /// Print the value of a key
     #[command(after_help = get::HELP)]
     Get(get::DataGetArgs),
-    /// Print all keys and values, as lines of JSON
+    /// Print all keys and values, or selected rows, as lines of JSON
     #[command(after_help = export::HELP)]
     Export(export::DataExportArgs),
     /// Check the data against the invariants of the module
@@ -48,8 +49,14 @@ pub(crate) enum DataCommand {
 
 pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
     match command {
+        DataCommand::List(args) if args.installs_snapshot() => {
+            on_module_thread(|| list::run(args, options), options)
+        }
         DataCommand::List(args) => online(list::run(args, options), options),
         DataCommand::Get(args) => online(get::run(args, options), options),
+        DataCommand::Export(args) if args.installs_snapshot() => {
+            on_module_thread(|| export::run(args, options), options)
+        }
         DataCommand::Export(args) => online(export::run(args, options), options),
         DataCommand::Check(args) => on_module_thread(|| check::run(args, options), options),
         DataCommand::Set(args) => online(correct::set(args, options), options),

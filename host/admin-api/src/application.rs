@@ -1,10 +1,11 @@
-//! The JSON of the routes that show the application: `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/jobs` and
-//! `/v1/data/timers`.
+//! The JSON of the routes that show the application: `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/search`,
+//! `/v1/data/jobs` and `/v1/data/timers`.
 //!
 //! Stored JSON is always passed on as text, because a parser could round its numbers.
 //!
-//! All four take `GET`, and need the same rights as `/v1/data`. As there, a page names the `next` one,
-//! and `stale=true` accepts data that no majority has confirmed. A node looks at up to 10,000 keys for one page.
+//! All five take `GET`, and need the same rights as `/v1/data`. As there, a page names the `next` one,
+//! and `stale=true` accepts data that no majority has confirmed. A node does limited work for each page, so a page
+//! before the last can be short or empty.
 //!
 //! # Catalog
 //!
@@ -35,12 +36,22 @@
 //! An index finds a row by a value that it computes from the row, its *field*. `eq` selects one value, `from` and `to`
 //! a range, and `prefix` the strings that begin with a text. Write a value as `field` shows it. Put commas between the
 //! parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last parts. If an index has several entries for
-//! a row, each of them returns the row.
+//! a row, each of them returns the row. A day or a month, such as `2026-03`, stands for all its times in UTC.
+//!
+//! `where` is a *filter*, with one condition on each line, such as `status=open` or `price>=100`. The conditions are
+//! written as for `quorate data list --where`. A filter skips the rows that the module cannot read, and the page
+//! reports them in `skipped`.
 //!
 //! Selecting by a value or through an index fails if the module does not describe the types of the keys.
 //!
 //! A *cell* is one member of the row's JSON object. It is cut after 200 characters, but `/v1/data/entries` has the
 //! whole value. Rows are shown as the module reads them. If it cannot, `unreadable` has the cause.
+//!
+//! # Search
+//!
+//! `/v1/data/search` selects the same rows as `/v1/data/rows`, but returns them as [`Matches`], in the form of
+//! `/v1/data/entries`. With `count=true`, it returns only their number. Add up the numbers of all pages. The sum
+//! describes a single state only if all pages have the same `index`.
 //!
 //! # Jobs
 //!
@@ -64,7 +75,7 @@ use std::collections::BTreeMap;
 use quorate_upgrade::declared::Column;
 use serde::{Deserialize, Serialize};
 
-use crate::{ValueFormat, text};
+use crate::{Entry, ValueFormat, text};
 
 /// The collections of the module, without their indexes and without the records that its library keeps for itself.
 #[derive(Debug, Serialize)]
@@ -148,8 +159,9 @@ impl Excerpt {
     }
 }
 
-/// The parameters of `GET /v1/data/rows`. The bounds apply to the field of the index, or else to the key.
-#[derive(Debug, Default, Deserialize)]
+/// The parameters of `GET /v1/data/rows` and `GET /v1/data/search`. The bounds apply to the field of the index, or else
+/// to the key.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RowSelection {
     pub collection: String,
@@ -160,7 +172,12 @@ pub struct RowSelection {
     pub from: Option<String>,
     /// The last value of a range, inclusive.
     pub to: Option<String>,
+    /// The conditions that a row must meet, one on each line.
+    #[serde(rename = "where")]
+    pub filter: Option<String>,
     pub descending: bool,
+    /// Counts the rows instead of returning them. Only `/v1/data/search` accepts this.
+    pub count: bool,
     /// The `next` of the previous page.
     pub after: Option<String>,
     pub limit: Option<usize>,
@@ -172,6 +189,31 @@ pub struct RowPage {
     pub rows: Vec<RowInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkippedRows>,
+}
+
+/// A page of the rows that a search has found.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Matches {
+    /// Empty with `count=true`.
+    pub entries: Vec<Entry>,
+    /// The number of matches in this page. Present only with `count=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The `after` of the next page: the last key that was examined, in the index if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<SkippedRows>,
+}
+
+/// The rows that a filter could not check, because the module cannot read them. Any of them might match.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SkippedRows {
+    pub rows: u64,
+    pub first_key: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -191,7 +233,7 @@ pub struct RowInfo {
     pub bytes: usize,
     #[serde(flatten)]
     pub content: RowContent,
-    /// As [`Entry::unreadable`](crate::Entry::unreadable).
+    /// As [`Entry::unreadable`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,
 }

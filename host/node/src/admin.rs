@@ -86,6 +86,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/data/entries", get(data::entries))
         .route("/v1/data/catalog", get(application::catalog))
         .route("/v1/data/rows", get(application::rows))
+        .route("/v1/data/search", get(application::search))
         .route("/v1/data/jobs", get(application::jobs))
         .route("/v1/data/timers", get(application::timers))
         .route("/v1/data/corrections", post(corrections::correct))
@@ -128,7 +129,7 @@ async fn unknown_path() -> HttpError {
                 /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
                 /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                 /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, /v1/data/sizes, \
-                /v1/modules/HASH/check, /v1/modules/HASH/activate, \
+                /v1/data/search, /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                 /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
                 /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";
     HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)

@@ -1,12 +1,13 @@
 //! [`Application`]: the data of a module, together with the module's declarations of its collections.
 //!
 //! With the declarations, the host can read rows, indexes, jobs and timers from the stored bytes, which are the same in
-//! Rust and TypeScript (docs/internals/module-abi.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the
-//! methods.
+//! Rust and TypeScript (docs/internals/module-abi.md). `catalog.rs`, `rows.rs`, `search.rs`, `jobs.rs` and `timers.rs`
+//! add the methods.
 //!
 //! A *state key* is a key of the replicated state. For the module's data, it is the byte `MODULE_DATA`, and then the
 //! *stored key*: the name of a collection, a zero byte, and the encoded key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::keys;
@@ -15,7 +16,7 @@ use quorate_layout::key::stored_key;
 use quorate_layout::names::RESERVED_PREFIX;
 use quorate_upgrade::declared::Declared;
 
-use crate::KeyTypes;
+use crate::{DeclaredKeys, KeyTypes};
 
 #[derive(Debug)]
 pub struct Application {
@@ -43,6 +44,10 @@ impl From<Fault> for ReadError {
 impl Application {
     pub(crate) fn declarations(&self) -> impl Iterator<Item = &Declared> {
         self.declared.iter().flatten()
+    }
+
+    pub fn declared_keys(&self) -> DeclaredKeys {
+        DeclaredKeys::new(self.declared.as_deref().unwrap_or_default())
     }
 
     /// Finds a collection or an index. Skips the declarations of timers, because timers have a separate namespace.
@@ -86,4 +91,13 @@ pub(crate) fn undeclared(name: &str) -> Declared {
 
 pub(crate) fn is_library_name(name: &str) -> bool {
     name.starts_with(RESERVED_PREFIX)
+}
+
+/// Lists the valid names in an error, as `the indexes are: a, b` or `there are no indexes`.
+pub(crate) fn valid_names(plural: &str, names: impl IntoIterator<Item = String>) -> String {
+    let names = Vec::from_iter(BTreeSet::from_iter(names));
+    if names.is_empty() {
+        return format!("there are no {plural}");
+    }
+    format!("the {plural} are: {}", names.join(", "))
 }

@@ -96,7 +96,7 @@ fn keys_of(application: &Application, parameters: Value) -> Vec<String> {
     let mut selection = RowSelection { limit: Some(1), ..selection(parameters) };
     let mut keys = Vec::new();
     loop {
-        let page = application.rows(&selection, &mut RowReader::default()).unwrap();
+        let page = application.rows(&selection, &mut RowReader::default(), || false).unwrap();
         keys.extend(page.rows.into_iter().map(|row| row.key));
         let Some(next) = page.next else { return keys };
         selection.after = Some(next);
@@ -141,7 +141,7 @@ fn rows_of_an_older_library_can_be_listed_but_not_searched() {
         assert_eq!(keys_of(&application, json!({})), ["1", "2", "3", "4", "5"]);
         for search in [json!({"eq": "1"}), json!({"index": "by-name"})] {
             assert!(matches!(
-                application.rows(&selection(search), &mut RowReader::default()),
+                application.rows(&selection(search), &mut RowReader::default(), || false),
                 Err(ReadError::Invalid(_))
             ));
         }
@@ -174,7 +174,10 @@ fn rows_are_found_by_value_range_and_prefix_in_both_directions() {
 #[test]
 fn cells_keep_their_digits_and_an_old_row_keeps_its_fields() {
     let page = json!(
-        clinic().application().rows(&selection(json!({})), &mut RowReader::default()).unwrap()
+        clinic()
+            .application()
+            .rows(&selection(json!({})), &mut RowReader::default(), || false)
+            .unwrap()
     );
     assert_eq!(page["rows"][0]["version"], 1);
     assert_eq!(page["rows"][0]["cells"], json!({"euros": {"text": "1", "cut": false}}));
@@ -187,15 +190,19 @@ fn wrong_selection_is_refused_with_its_cause() {
     let application = clinic().application();
     for (parameters, cause) in [
         (json!({"index": "by-room"}), "is staged"),
-        (json!({"index": "visits"}), "names no index"),
+        (
+            json!({"index": "visits"}),
+            "visits has no index visits; the indexes are: by-name, by-room",
+        ),
         (json!({"eq": "-1"}), "expected an unsigned integer of 64 bits"),
-        (json!({"prefix": "1"}), "only a string has a prefix"),
+        (json!({"prefix": "x"}), "expected an unsigned integer of 64 bits"),
+        (json!({"count": true}), "only /v1/data/search counts"),
         (json!({"eq": "1", "to": "2"}), "choose one of"),
         (json!({"after": "x"}), "the next of a page"),
         (json!({"limit": 0}), "limit must be"),
     ] {
         let Err(ReadError::Invalid(text)) =
-            application.rows(&selection(parameters), &mut RowReader::default())
+            application.rows(&selection(parameters), &mut RowReader::default(), || false)
         else {
             panic!("not refused: {cause}")
         };
@@ -235,7 +242,7 @@ fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
     // The last zero byte is the encoding of -128, the smallest `i8`.
     assert_eq!(types.encode(r#""a,b", -128"#).unwrap(), b"a,b\0\x01\0");
     assert_eq!(types.encode("a").unwrap(), b"a\0\x01");
-    assert_eq!(types.encode_prefix("a").unwrap(), b"a");
+    assert_eq!(types.span_of_prefix(b"", "a").unwrap().start, b"a");
     for wrong in ["a,128", "a,-129", "a,1,2", "\"a"] {
         assert!(types.encode(wrong).is_err(), "{wrong}");
     }

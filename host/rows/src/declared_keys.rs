@@ -46,6 +46,13 @@ impl DeclaredKeys {
         self.collections.contains(name)
     }
 
+    /// Returns true if the types of the key's collection are known, and the key does not have them.
+    pub(crate) fn has_wrong_types(&self, stored: &[u8]) -> bool {
+        let collection = collection_of(stored);
+        let Some(types) = self.types.get(collection) else { return false };
+        encoded_key(collection, stored).and_then(|encoded| types.decode_whole(encoded)).is_none()
+    }
+
     /// Returns the typed text of a stored key. Returns `None` unless that text leads back to the key.
     pub fn show(&self, stored: &[u8]) -> Option<String> {
         self.show_if(stored, |_| true)

@@ -70,20 +70,30 @@ impl KeyTypes {
         self.encode_parts(&self.split(text)?)
     }
 
-    /// Returns the bytes with which an encoded key begins if its text begins with `text`.
-    ///
-    /// # Errors
-    /// As [`KeyTypes::encode`], and if the text does not end in a string.
-    pub fn encode_prefix(&self, text: &str) -> Result<Vec<u8>, String> {
-        let texts = self.split(text)?;
-        let last_type = self.0[texts.len() - 1];
-        if last_type != PartType::String {
-            let expected = last_type.expected();
-            return Err(format!("only a string has a prefix, but this is {expected}"));
+    /// Returns the keys that have `head`, and then this value, or these first parts of a tuple.
+    pub(crate) fn span_of_value(&self, head: &[u8], text: &str) -> Result<Span, String> {
+        self.span_of_parts(head, &self.split(text)?, PartType::span_of_value)
+    }
+
+    /// Returns the keys that have `head`, and then a value whose text begins with `text`. Only a string, bytes or a time
+    /// can be incomplete.
+    pub(crate) fn span_of_prefix(&self, head: &[u8], text: &str) -> Result<Span, String> {
+        match text.strip_suffix(',') {
+            Some(complete) if self.0.len() > 1 => self.span_of_value(head, complete),
+            _ => self.span_of_parts(head, &self.split(text)?, PartType::span),
         }
-        let mut encoded = self.encode_parts(&texts)?;
-        encoded.truncate(encoded.len() - STRING_END.len());
-        Ok(encoded)
+    }
+
+    fn span_of_parts(
+        &self,
+        head: &[u8],
+        texts: &[String],
+        span_of_last: fn(PartType, &[u8], &str) -> Option<Span>,
+    ) -> Result<Span, String> {
+        let (last, first) = texts.split_last().expect("a text has at least one part");
+        let head = [head, &self.encode_parts(first)?].concat();
+        let last_type = self.0[first.len()];
+        span_of_last(last_type, &head, last).ok_or_else(|| last_type.mismatch(last))
     }
 
     pub(crate) fn parts(&self) -> &[PartType] {
@@ -93,10 +103,7 @@ impl KeyTypes {
     pub(crate) fn encode_parts(&self, texts: &[String]) -> Result<Vec<u8>, String> {
         let mut encoded = Vec::new();
         for (part, text) in self.0.iter().zip(texts) {
-            let Some(bytes) = part.encode(text) else {
-                return Err(format!("expected {}, but found {text:?}", part.expected()));
-            };
-            encoded.extend(bytes);
+            encoded.extend(part.encode(text).ok_or_else(|| part.mismatch(text))?);
         }
         Ok(encoded)
     }
@@ -104,9 +111,11 @@ impl KeyTypes {
     /// Returns the text of at least one part, and of at most as many as the key has.
     fn split(&self, text: &str) -> Result<Vec<String>, String> {
         let count = self.0.len();
-        // A key with a single part needs no quotes: any comma belongs to that part.
+        // A key with a single part needs no quotes: any comma belongs to that part. But a list shows the string 42 in
+        // quotes, so they are accepted.
         if count == 1 {
-            return Ok(vec![text.to_owned()]);
+            let unquoted: Option<String> = serde_json::from_str(text).ok();
+            return Ok(vec![unquoted.unwrap_or_else(|| text.to_owned())]);
         }
         match split_at_commas(text) {
             Some(texts) if texts.len() <= count => Ok(texts),
@@ -161,8 +170,12 @@ impl PartType {
         })
     }
 
+    fn mismatch(self, text: &str) -> String {
+        format!("expected {}, but found {text:?}", self.expected())
+    }
+
     /// Describes the type in an error.
-    fn expected(self) -> String {
+    pub(crate) fn expected(self) -> String {
         match self {
             Self::Unsigned { bytes } => format!("an unsigned integer of {} bits", 8 * bytes),
             Self::Signed { bytes } => format!("an integer of {} bits", 8 * bytes),
@@ -253,6 +266,21 @@ impl PartType {
         ];
         let parts = integers.into_iter().flatten().chain(others);
         parts.filter_map(|part| part.encode(text)).chain(parse_hex(text))
+    }
+
+    /// Returns the keys that have `head`, and then a part with this value. A *period* in UTC, such as `2026-03` or
+    /// `2026-03-01T09`, stands for all its times.
+    pub(crate) fn span_of_value(self, head: &[u8], text: &str) -> Option<Span> {
+        // These are the lengths of a year, a month, a day, an hour, a minute and a second.
+        let is_period = match self {
+            Self::Timestamp | Self::DateTime => [4, 7, 10, 13, 16, 19].contains(&text.len()),
+            Self::Date => [4, 7].contains(&text.len()),
+            _ => false,
+        };
+        if is_period {
+            return self.span(head, text);
+        }
+        Some(Span::with_prefix([head, &self.encode(text)?].concat()))
     }
 
     /// Returns the keys that have `head`, and then a part of this type whose text begins with `text`.

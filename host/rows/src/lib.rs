@@ -17,12 +17,14 @@ mod application;
 mod catalog;
 pub mod correction;
 mod declared_keys;
+mod filter;
 mod jobs;
 mod key_text;
 mod key_types;
 mod pages;
 mod reading;
 mod rows;
+mod search;
 mod timers;
 
 use quorate_admin_api::{Entry, ValueFormat};
@@ -36,6 +38,7 @@ pub use jobs::JobBacklog;
 pub use key_types::KeyTypes;
 pub use quorate_upgrade::reader::{RowReader, RowReading};
 pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};
+pub use search::{FoundRow, RowSearch};
 
 /// The name under which keys are listed that belong to no collection. A module without the SDK may write any key.
 pub const NO_COLLECTION: &str = "-";
@@ -163,3 +166,5 @@ mod application_test;
 mod data_test;
 #[cfg(test)]
 mod declared_keys_test;
+#[cfg(test)]
+mod search_test;

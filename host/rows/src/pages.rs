@@ -14,6 +14,8 @@ const DEFAULT_LIMIT: usize = 100;
 const PAGE_EFFORT_MAX: u64 = 10_000;
 /// [`Span::count`] ends after this much [`effort`].
 pub(crate) const COUNT_EFFORT_MAX: u64 = 1000;
+/// [`Span::first_batch`] ends after this much [`effort`].
+const BATCH_EFFORT_MAX: u64 = 64;
 
 /// The keys from `start` up to, but without, `end`.
 #[derive(Debug)]
@@ -59,6 +61,19 @@ pub(crate) fn past(prefix: &[u8]) -> Vec<u8> {
     end
 }
 
+pub(crate) fn checked_limit(limit: Option<usize>) -> Result<usize, ReadError> {
+    let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    if !(1..=PAGE_ENTRIES_MAX).contains(&limit) {
+        return Err(ReadError::Invalid(format!("limit must be between 1 and {PAGE_ENTRIES_MAX}")));
+    }
+    Ok(limit)
+}
+
+pub(crate) fn parse_cursor(cursor: &str) -> Result<Vec<u8>, ReadError> {
+    let invalid = |_| ReadError::Invalid("after must be the next of a page".to_owned());
+    hex::decode(cursor).map_err(invalid)
+}
+
 impl Span {
     pub(crate) fn with_prefix(prefix: Vec<u8>) -> Self {
         Self { end: past(&prefix), start: prefix }
@@ -87,14 +102,9 @@ impl Span {
         request: &PageRequest<'_>,
         mut items_of: impl FnMut(&[u8], &[u8]) -> Result<Items, Fault>,
     ) -> Result<Page<T>, ReadError> {
-        let limit = request.limit.unwrap_or(DEFAULT_LIMIT);
-        if !(1..=PAGE_ENTRIES_MAX).contains(&limit) {
-            let text = format!("limit must be between 1 and {PAGE_ENTRIES_MAX}");
-            return Err(ReadError::Invalid(text));
-        }
+        let limit = checked_limit(request.limit)?;
         if let Some(cursor) = request.after {
-            let invalid = |_| ReadError::Invalid("after must be the next of a page".to_owned());
-            self.skip_through(&hex::decode(cursor).map_err(invalid)?, request.order);
+            self.skip_through(&parse_cursor(cursor)?, request.order);
         }
 
         let mut items = Vec::new();
@@ -129,8 +139,26 @@ impl Span {
         Ok(found)
     }
 
+    /// Returns the first few keys of the span in this order, which is cheaper than a scan for each of them.
+    pub(crate) fn first_batch(
+        &self,
+        state: &dyn StateView,
+        order: Order,
+    ) -> Result<Vec<Found>, Fault> {
+        let mut batch = Vec::new();
+        let mut spent = 0;
+        if self.start < self.end {
+            state.scan(&self.start, Some(&self.end), order, &mut |key, value| {
+                batch.push(Found { key: key.to_vec(), value: value.clone() });
+                spent += effort(value);
+                if spent < BATCH_EFFORT_MAX { Visit::More } else { Visit::Stop }
+            })?;
+        }
+        Ok(batch)
+    }
+
     /// Removes `key` from the span, and all keys that come before it in this order. The span never grows.
-    fn skip_through(&mut self, key: &[u8], order: Order) {
+    pub(crate) fn skip_through(&mut self, key: &[u8], order: Order) {
         match order {
             Order::Ascending if *key >= *self.start => self.start = key_after(key),
             Order::Descending if *key < *self.end => self.end = key.to_vec(),

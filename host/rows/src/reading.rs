@@ -251,7 +251,7 @@ fn spans(keys: &DeclaredKeys, collection: &str, prefix: &str) -> Vec<Span> {
 }
 
 /// Shows the last stored key that a page has read, so that the next page can continue after it.
-fn cursor_of(keys: &DeclaredKeys, collection: &str, last_read: &[u8]) -> String {
+pub(crate) fn cursor_of(keys: &DeclaredKeys, collection: &str, last_read: &[u8]) -> String {
     if collection == NO_COLLECTION {
         // Keys without a collection lie between the collections, so `last_read` may belong to one. Show the whole
         // stored key, because the next page must continue exactly there.
@@ -266,6 +266,10 @@ fn cursor_of(keys: &DeclaredKeys, collection: &str, last_read: &[u8]) -> String 
 }
 
 /// The reverse of [`cursor_of`]. Returns `None` if the cursor is not a valid key.
-fn key_of_cursor(keys: &DeclaredKeys, collection: &str, cursor: &str) -> Option<Vec<u8>> {
+pub(crate) fn key_of_cursor(
+    keys: &DeclaredKeys,
+    collection: &str,
+    cursor: &str,
+) -> Option<Vec<u8>> {
     keys.stored_keys(collection, cursor).into_iter().next()
 }

@@ -50,6 +50,20 @@ impl Declared {
     pub fn has_rows(&self) -> bool {
         !matches!(self.kind.as_str(), "index" | "sessions" | "timers")
     }
+
+    /// Returns the type of the rows, in which a date, for example, is no longer just a string.
+    pub fn row_type_with_formats(&self) -> Type {
+        let formatted = |name: &str| self.formats.get(name).cloned().map(Type::Named);
+        let Type::Object(mut fields) = self.row_type.clone() else {
+            return formatted("").unwrap_or_else(|| self.row_type.clone());
+        };
+        for field in &mut fields {
+            if let Some(ty) = formatted(&field.name) {
+                field.ty = ty;
+            }
+        }
+        Type::Object(fields)
+    }
 }
 
 /// A field of the rows of a collection.

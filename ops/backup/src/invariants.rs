@@ -10,18 +10,15 @@ use parking_lot::Mutex;
 use quorate_core::module::ModuleHash;
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::snapshot::SnapshotSource;
-use quorate_core::state::StateView;
 use quorate_core::{split, stored_modules};
 use quorate_deployment::ScratchState;
 use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
-use quorate_storage::state::ReceiveError;
 use quorate_upgrade::{Invariants, Supervisor, TRIAL_INDEX, TrialState as _};
 use serde::Serialize;
 
 use crate::compare::{ACTIVATION_SEED, Candidate, check_code, explain};
 use crate::error::{Error, Result};
-use crate::names::ClusterId;
-use crate::scratch::{Host, Scratch};
+use crate::scratch::{Host, InstalledSnapshot};
 
 /// Keeps the newest panic of a module, which is the message of an invariant that fails with `assert!`.
 #[derive(Debug, Default)]
@@ -119,20 +116,10 @@ impl<'a> InvariantCheck<'a> {
     /// [`Error::Damaged`] if the snapshot is invalid.
     pub async fn of_snapshot(
         &self,
-        mut chunks: impl SnapshotSource,
+        chunks: impl SnapshotSource,
     ) -> Result<Result<Verdicts, Obstacle>> {
-        let refused = |error| match error {
-            ReceiveError::Fault(fault) => Error::Fault(fault),
-            error => Error::damaged("the snapshot", error),
-        };
-        // A store without a cluster id accepts the snapshot of any cluster.
-        let scratch = Scratch::new(self.host, ClusterId([0; 16]))?;
-        let mut receiver = scratch.state.receive().await?;
-        while let Some(chunk) = chunks.chunk(receiver.next_chunk()).map_err(Error::fault)? {
-            receiver.accept(receiver.next_chunk(), chunk.into()).await.map_err(refused)?;
-        }
-        scratch.state.install(receiver.finish().await.map_err(refused)?).await?;
-        let state: Arc<dyn StateView> = scratch.state.view();
+        let snapshot = InstalledSnapshot::new(self.host, chunks).await?;
+        let state = snapshot.state();
         query::load_active_module(&*state, self.host.engine())?;
         self.run(&ScratchState::new(state))
     }

@@ -88,7 +88,7 @@ pub use past::{NodeLog, Past};
 pub use reader::{Point, Reader};
 pub use replay::{Export, Replay, Stage, Step};
 pub use replica::{Advance, Bookmark, Replica, ReplicaSite};
-pub use scratch::Host;
+pub use scratch::{Host, InstalledSnapshot};
 pub use source::{Contact, Source, SourceSnapshot};
 pub use store::{Directory, S3Bucket, Store};
 pub use verify::{Scope, Verified, verify};

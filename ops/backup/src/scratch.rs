@@ -5,10 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::snapshot::SnapshotSource;
+use quorate_core::state::StateView;
 use quorate_engine::Engine;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
-use quorate_storage::state::{Options, SnapshotReader, StateStore};
+use quorate_storage::state::{Options, ReceiveError, SnapshotReader, StateStore};
 use quorate_storage::{Identity, LogDurability, NoLog};
 
 use crate::error::{Error, Result};
@@ -31,6 +33,33 @@ pub trait Host {
 impl std::fmt::Debug for dyn Host + '_ {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Host")
+    }
+}
+
+/// A snapshot in a temporary store. Unlike the snapshot's file, the store can be read in any order.
+#[derive(Debug)]
+pub struct InstalledSnapshot(Scratch);
+
+impl InstalledSnapshot {
+    /// # Errors
+    /// [`Error::Damaged`] if the snapshot is invalid.
+    pub async fn new(host: &dyn Host, mut chunks: impl SnapshotSource) -> Result<Self> {
+        let refused = |error| match error {
+            ReceiveError::Fault(fault) => Error::Fault(fault),
+            error => Error::damaged("the snapshot", error),
+        };
+        // A store without a cluster id accepts the snapshot of any cluster.
+        let scratch = Scratch::new(host, ClusterId([0; 16]))?;
+        let mut receiver = scratch.state.receive().await?;
+        while let Some(chunk) = chunks.chunk(receiver.next_chunk()).map_err(Error::fault)? {
+            receiver.accept(receiver.next_chunk(), chunk.into()).await.map_err(refused)?;
+        }
+        scratch.state.install(receiver.finish().await.map_err(refused)?).await?;
+        Ok(Self(scratch))
+    }
+
+    pub fn state(&self) -> Arc<dyn StateView> {
+        self.0.state.view()
     }
 }
 

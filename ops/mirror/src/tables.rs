@@ -122,7 +122,7 @@ impl Table {
         };
         let value = match (declared.kind.as_str(), declared.codec.as_str()) {
             ("set" | "topics", _) => ValueForm::Missing,
-            (_, "json") => ValueForm::Json(with_formats(declared)),
+            (_, "json") => ValueForm::Json(declared.row_type_with_formats()),
             _ => ValueForm::Bytes,
         };
         let prefix = stored_key(&declared.name, &declared.row_marker);
@@ -155,20 +155,6 @@ impl Table {
             KeyForm::Undeclared => Some(<[String; 2]>::from(show_key(key)).into()),
         }
     }
-}
-
-/// Returns the type of the rows, in which a date, for example, is no longer just a string.
-fn with_formats(declared: &Declared) -> Type {
-    let formatted = |name: &str| declared.formats.get(name).cloned().map(Type::Named);
-    let Type::Object(mut fields) = declared.row_type.clone() else {
-        return formatted("").unwrap_or_else(|| declared.row_type.clone());
-    };
-    for field in &mut fields {
-        if let Some(ty) = formatted(&field.name) {
-            field.ty = ty;
-        }
-    }
-    Type::Object(fields)
 }
 
 /// Reads the tables of one partition, until it gets another module.

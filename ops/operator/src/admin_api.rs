@@ -10,10 +10,10 @@ use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, DiskComparison, Done, Drain, DryRunReport, Entries, EntrySelection,
-    Formed, Founders, HashAt, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
-    ModuleOverview, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo,
-    SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply,
-    SplitRequest, Status, UploadedModuleInfo,
+    Formed, Founders, HashAt, JobPage, LimitChanges, LimitsInfo, Matches, MemberStatus,
+    ModuleLines, ModuleOverview, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo,
+    RowSelection, ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo,
+    SplitInfo, SplitReply, SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_core::split::SplitId;
 use quorate_protocol::SessionId;
@@ -121,6 +121,12 @@ impl AdminClient {
     pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
+    }
+
+    /// Gets a page of the selected rows, or counts them.
+    pub async fn search(&self, selection: &RowSelection) -> Result<DataAt<Matches>> {
+        let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
+        self.get(&format!("/v1/data/search?{query}")).await
     }
 
     pub(crate) async fn failed_jobs(

@@ -96,6 +96,7 @@ slugs! {
     OutcomeUnknown = "outcome-unknown",
     RecoveryRefused = "recovery-refused",
     ResponseNotKept = "response-not-kept",
+    RowsSkipped = "rows-skipped",
     ScriptFailed = "script-failed",
     ServicesInvalid = "services-invalid",
     SessionEnded = "session-ended",

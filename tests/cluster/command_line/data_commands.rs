@@ -1,10 +1,10 @@
-//! Tests `quorate data` and `quorate snapshot inspect`, with the module kv. Its only collection is `values`.
+//! Tests `quorate data` and `quorate snapshot inspect`, mostly with the module kv and its collection `values`.
 //!
 //! `assert_fails` takes the exit code and the name of the error.
 
 use std::process::Stdio;
 
-use quorate_tests::{Cluster, kv, wait_for};
+use quorate_tests::{Cluster, Settings, kv, wait_for};
 use serde_json::json;
 
 use crate::clients::client;
@@ -87,6 +87,43 @@ async fn declared_collection_may_be_empty() {
     let cluster = Cluster::start(1).await.unwrap();
     assert_eq!(stdout(&run(&cluster, &["data", "list", "values"])), "no such keys\n");
     assert_eq!(stdout(&run(&cluster, &["data", "export", "values"])), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_are_searched_and_counted_in_the_cluster_and_in_a_snapshot() {
+    let settings = Settings { nodes: 1, module: "work-queue".to_owned(), ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let data =
+        |line: &str| run(&cluster, &Vec::from_iter(["data"].into_iter().chain(line.split(' '))));
+    let rows = [
+        r#"{"job":9,"attempt":1,"result":"ok"}"#,
+        r#"{"job":7,"attempt":10,"result":"ok"}"#,
+        r#"{"job":7,"attempt":2,"result":"late"}"#,
+    ];
+    for (key, row) in (1..).zip(rows) {
+        stdout(&data(&format!("set results {key} {row} --yes")));
+    }
+
+    let search = "results --index results-by-job --where result=ok";
+    let first = stdout(&data(&format!("list {search} --limit 1")));
+    let expected = format!("KEY  VALUE\n2    {}\nthere may be more: add --after '7,2'\n", rows[1]);
+    assert_eq!(first, expected);
+    let rest = stdout(&data(&format!("list {search} --after 7,2")));
+    assert_eq!(rest, format!("KEY  VALUE\n1    {}\n", rows[0]));
+    assert_eq!(stdout(&data("list results --where attempt>=2 --where job=7 --count")), "2\n");
+    let refusal = assert_fails(&data("list results --where tries=1"), 2, "invalid-input");
+    assert!(refusal.contains("the fields are: attempt, job, result"), "{refusal}");
+
+    let lines = stdout(&data(&format!("export {search} --eq 7")));
+    assert_eq!(
+        lines,
+        format!("{{\"collection\":\"results\",\"key\":\"2\",\"json\":{}}}\n", rows[1])
+    );
+    let folder = tempfile::tempdir().unwrap();
+    shell(&cluster, &folder, "quorate snapshot save today.snapshot");
+    let file = folder.path().join("today.snapshot").display().to_string();
+    let count = ["data", "list", "results", "--from", "2", "--count", "--snapshot", &file];
+    assert_eq!(json(&cluster, &count)["count"], 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -88,6 +88,20 @@ async function readRows(page) {
   await search(time);
   await seeKeys("7");
   await chooseIndex("Key");
+
+  // Each condition of the filter has an input of its own.
+  const filters = page.getByRole("searchbox", { name: "Filter" });
+  await filters.nth(0).fill("patient=Ann Müller");
+  await filters.nth(1).fill("doctor=0");
+  await press("Count");
+  await seeKeys("15", "30", "45", "60");
+  await page.getByText(/^4 rows at log entry/).waitFor();
+  await filters.nth(1).fill("");
+  await filters.nth(0).fill(`time=${time}`);
+  await press("Search");
+  await seeKeys("7");
+  await filters.nth(0).fill("");
+  await press("Search");
 }
 
 /** An operator changes a field. Wrong values are refused, and another change of the row is not overwritten. */

@@ -9,9 +9,16 @@ use quorate_core::state::Visit;
 use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_operator::Progress as _;
 use quorate_operator::escape::is_one_line;
-use quorate_rows::{DeclaredKeys, ModuleData as _, collection_of, collection_prefix, show_row};
+use quorate_rows::{
+    DeclaredKeys, ModuleData as _, RowReading, collection_of, collection_prefix, show_row,
+};
 use serde::de::IgnoredAny;
+use tokio::task::yield_now;
 
+use super::search::{
+    LocalData, SearchArgs, check_nothing_skipped, fault_error, page_timer, print_matches,
+    read_error,
+};
 use super::source::{ReadRow, RowForm, SourceArgs, note_index, with_module};
 use super::{no_collection, parse_collection};
 use crate::error::{CliError, Exit, Result};
@@ -21,10 +28,12 @@ use crate::terminal::output::print;
 
 pub(crate) const HELP: &str = "\
 Each line has `collection` and `key`, and the value as `json`, `text` or `hex`. All lines are of the
-same log entry. For a cluster, this downloads a snapshot to TMPDIR first.
+same log entry. For a cluster, this downloads a snapshot to TMPDIR first. The options of
+`quorate data list` select rows here too. TMPDIR then needs room for a second copy.
 
 Examples:
   quorate data export > data.jsonl
+  quorate data export values --from a --to m
   quorate data export values --snapshot today.snapshot | head";
 
 /// Lines are printed together once they have this many bytes.
@@ -36,14 +45,27 @@ pub(crate) struct DataExportArgs {
     #[arg(value_parser = parse_collection)]
     collection: Option<String>,
     /// Print the rows as the module reads them, instead of as they are stored
-    #[arg(long)]
+    #[arg(long, conflicts_with = "count")]
     as_read: bool,
+    #[command(flatten)]
+    search: SearchArgs,
     #[command(flatten)]
     source: SourceArgs,
 }
 
+impl DataExportArgs {
+    pub(super) fn installs_snapshot(&self) -> bool {
+        self.search.needs_search() || self.search.prefix.is_some()
+    }
+}
+
 pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
     let collection = args.collection.as_deref();
+    if let Some(name) = collection
+        && args.installs_snapshot()
+    {
+        return Box::pin(export_selected(name, args, options)).await;
+    }
     let mut file = args.source.snapshot(options).await?;
     if io::stdout().is_terminal() {
         // The progress bar would mix with the lines.
@@ -62,6 +84,39 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
     }
     note_index(file.header.index, options);
     Ok(Exit::OK)
+}
+
+/// Prints the selected rows of a collection, or their number.
+async fn export_selected(name: &str, args: &DataExportArgs, options: &GlobalArgs) -> Result {
+    let selection = args.search.selection(name);
+    let data = Box::pin(LocalData::open(&args.source, options)).await?;
+    if args.search.count {
+        return print_matches(&data.search(selection).await?, |_| String::new(), options);
+    }
+    let mut search = data.application.search(&selection).map_err(read_error)?;
+    let mut reader = data.reader()?;
+    let keys = data.application.declared_keys();
+    let mut buffer = LineBuffer::default();
+    loop {
+        let paused_at = search.run(&mut reader, page_timer(), |row, reader| {
+            let reading = if args.as_read {
+                reader.read(row.key(), &row.value)?
+            } else {
+                RowReading::default()
+            };
+            buffer.add(&show_row(&keys, row.key(), &row.value, reading));
+            Ok(if buffer.0.len() < BUFFER_BYTES { Visit::More } else { Visit::Stop })
+        });
+        if !buffer.0.is_empty() {
+            buffer.print()?;
+        }
+        if paused_at.map_err(fault_error)?.is_none() {
+            break;
+        }
+        yield_now().await;
+    }
+    note_index(data.index, options);
+    check_nothing_skipped(search.skipped.as_ref())
 }
 
 /// Prints the entries of one collection, or of all. Returns their number.

@@ -1,11 +1,14 @@
-//! `quorate data list`: lists the collections, or a page of one.
+//! `quorate data list`: lists the collections, or lists, searches and counts the rows of one.
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use quorate_admin_api::{Collections, Entries, Entry, EntrySelection, PAGE_ENTRIES_MAX};
+use quorate_admin_api::{
+    Collections, Entry, EntrySelection, Matches, PAGE_ENTRIES_MAX, RowSelection,
+};
 use quorate_operator::escape::one_line;
 use quorate_rows::NO_COLLECTION;
 
+use super::search::{LocalData, SearchArgs, print_matches, search_cluster};
 use super::source::{RowForm, SourceArgs, note_index};
 use super::{no_collection, parse_collection};
 use crate::error::{Exit, Result};
@@ -16,9 +19,13 @@ pub(crate) const HELP: &str = "\
 Keys are in the order of the store, and long values are cut. The data is as fresh as a query.
 A key is shown as drill, 42, 2026-03-01, ann,42 or 0xdeadbeef, and all commands accept it in that form.
 
+A condition has a field, one of = != < <= > >=, and a value. The open orders of one trader are
+`quorate data list orders --index orders-by-trader --eq ann --where status=open`.
+
 Examples:
   quorate data list
   quorate data list values --prefix user/ --limit 10
+  quorate data list values --from a --to m --count
   quorate data list values --snapshot today.snapshot";
 
 /// A longer key does not widen the column of keys.
@@ -29,35 +36,45 @@ pub(crate) struct DataListArgs {
     /// Collection whose keys and values are listed
     #[arg(value_parser = parse_collection)]
     collection: Option<String>,
-    /// Only keys that begin with this text
-    #[arg(long, value_name = "TEXT", requires = "collection", allow_hyphen_values = true)]
-    prefix: Option<String>,
+    #[command(flatten)]
+    search: SearchArgs,
     /// Only keys after this one, written as the list shows it
     #[arg(long, value_name = "KEY", requires = "collection", allow_hyphen_values = true)]
     after: Option<String>,
     /// Maximum number of keys, up to 1000
     #[arg(long, value_name = "N", default_value_t = 100, requires = "collection")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=PAGE_ENTRIES_MAX as u64))]
+    #[arg(conflicts_with = "count")]
     limit: usize,
     #[command(flatten)]
     source: SourceArgs,
 }
 
+impl DataListArgs {
+    pub(super) fn installs_snapshot(&self) -> bool {
+        self.search.needs_search() && self.source.is_file()
+    }
+}
+
 pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
     let index = if let Some(name) = &args.collection {
+        if args.search.needs_search() {
+            return Box::pin(search(name, args, options)).await;
+        }
         let selection = EntrySelection {
             collection: name.clone(),
-            prefix: args.prefix.clone(),
+            prefix: args.search.prefix.clone(),
             after: args.after.clone(),
             limit: args.limit,
             ..Default::default()
         };
         let page = args.source.entries(selection, RowForm::ReadByModule, options).await?;
-        let is_filtered = args.prefix.is_some() || args.after.is_some();
+        let is_filtered = args.search.prefix.is_some() || args.after.is_some();
         if page.data.entries.is_empty() && !is_filtered && !page.data.declared {
             return Err(no_collection(name, page.index));
         }
-        print_result(&page, |page| entries_text(&page.data), options)?;
+        let text = entries_text(&page.data.entries, page.data.next.as_deref(), "there are more");
+        print_result(&page, |_| text, options)?;
         page.index.to_string()
     } else {
         let list = args.source.collections(options).await?;
@@ -71,6 +88,24 @@ pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
     };
     note_index(index, options);
     Ok(Exit::OK)
+}
+
+async fn search(name: &str, args: &DataListArgs, options: &GlobalArgs) -> Result {
+    let selection = RowSelection {
+        after: args.after.clone(),
+        limit: Some(args.limit),
+        ..args.search.selection(name)
+    };
+    // A filter has not checked the rows after the last one of the list.
+    let more = if selection.filter.is_some() { "there may be more" } else { "there are more" };
+    let result = if args.source.is_file() {
+        let data = Box::pin(LocalData::open(&args.source, options)).await?;
+        data.search(selection).await?
+    } else {
+        Box::pin(search_cluster(selection, &args.source, options)).await?
+    };
+    let text = |found: &Matches| entries_text(&found.entries, found.next.as_deref(), more);
+    print_matches(&result, text, options)
 }
 
 pub(crate) fn collections_text(list: &Collections) -> String {
@@ -92,9 +127,10 @@ pub(crate) fn collections_text(list: &Collections) -> String {
     table + "\nthere may be more collections; `quorate data export` prints all data"
 }
 
-fn entries_text(page: &Entries) -> String {
+/// `more` introduces the cursor `next`.
+fn entries_text(entries: &[Entry], next: Option<&str>, more: &str) -> String {
     let mut rows = vec![["KEY".to_owned(), "VALUE".to_owned()]];
-    for entry in &page.entries {
+    for entry in entries {
         rows.push([one_line(entry.key_text()), one_line(&entry.value_text())]);
     }
     let widths = rows.iter().map(|[key, _]| key.chars().count());
@@ -102,14 +138,14 @@ fn entries_text(page: &Entries) -> String {
     let lines =
         rows.iter().map(|[key, value]| format!("{key:width$}  {value}").trim_end().to_owned());
     let table = lines.collect::<Vec<_>>().join("\n");
-    match &page.next {
-        None if page.entries.is_empty() => "no such keys".to_owned(),
+    match next {
+        None if entries.is_empty() => "no such keys".to_owned(),
         None => table,
         Some(next) => {
-            let last = page.entries.last().filter(|last| last.key == *next);
-            let next = last.map_or(next.as_str(), Entry::key_text);
+            let last = entries.last().filter(|last| last.key == next);
+            let next = last.map_or(next, Entry::key_text);
             // A shell needs `'\''` for a quote inside single quotes.
-            format!("{table}\nthere are more: add --after '{}'", next.replace('\'', r"'\''"))
+            format!("{table}\n{more}: add --after '{}'", next.replace('\'', r"'\''"))
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_admin_api::{DataAt, Entries, EntrySelection};
 use quorate_core::state::Fault;
-use quorate_operator::{AdminClient, CountedCollections, RequestError, UnconfirmedPolicy};
+use quorate_operator::{AdminClient, Cluster, CountedCollections, RequestError, UnconfirmedPolicy};
 use quorate_rows::{DeclaredKeys, RowReader, RowReading};
 
 use crate::error::{CliError, Result, Slug};
@@ -23,11 +23,15 @@ pub(super) struct SourceArgs {
     snapshot: Option<PathBuf>,
     /// Read without a majority; the data may lack acknowledged commands
     #[arg(long, conflicts_with = "snapshot")]
-    stale: bool,
+    pub(super) stale: bool,
 }
 
-/// A command calls exactly one of these methods. With `--snapshot`, it needs no cluster.
+/// With `--snapshot`, a command needs no cluster.
 impl SourceArgs {
+    pub(super) fn is_file(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
     pub(super) async fn collections(
         &self,
         options: &GlobalArgs,
@@ -64,9 +68,7 @@ impl SourceArgs {
         let file =
             download_to_temporary_file(&options.cluster_with_data().await?, self.stale, options)
                 .await?;
-        if self.stale {
-            warn_of_stale_data();
-        }
+        self.warn_if_stale();
         SnapshotFile::new(&file, "the snapshot of the cluster".to_owned(), options)
     }
 
@@ -83,11 +85,20 @@ impl SourceArgs {
             return Ok(DataAt { node_id: None, index: file.header.index, stale: false, data });
         }
         let cluster = options.cluster_with_data().await?;
+        let answer = self.ask(&cluster, ask).await?;
+        self.warn_if_stale();
+        Ok(answer)
+    }
+
+    /// Sends one request to the node that has the data.
+    pub(super) async fn ask<T>(
+        &self,
+        cluster: &Cluster,
+        ask: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
         if self.stale {
             // Ask the node that has applied the most entries, which needs no majority.
-            let answer = cluster.ask_newest(ask).await?;
-            warn_of_stale_data();
-            return Ok(answer);
+            return cluster.ask_newest(ask).await;
         }
         let answer = cluster.ask_leader(UnconfirmedPolicy::Retry, ask).await;
         answer.map_err(|error| match error.slug() {
@@ -96,6 +107,12 @@ impl SourceArgs {
             }
             _ => error,
         })
+    }
+
+    pub(super) fn warn_if_stale(&self) {
+        if self.stale {
+            tracing::warn!("the data may lack acknowledged commands, because of --stale");
+        }
     }
 }
 
@@ -136,10 +153,6 @@ pub(super) fn with_module<T>(
         RowForm::Stored => Ok(RowReading::default()),
         RowForm::ReadByModule => reader.read(key, value).map_err(failed),
     })
-}
-
-fn warn_of_stale_data() {
-    tracing::warn!("the data may lack acknowledged commands, because of --stale");
 }
 
 /// Tells people on standard error how new the data is. JSON has the index as a field.

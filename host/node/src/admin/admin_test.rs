@@ -399,6 +399,7 @@ async fn check_rights(server: &HttpServer, authority: &Authority) {
         ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
         ("bob.viewer", "GET", "/v1/data/entries", forbidden),
         ("bob.viewer", "GET", "/v1/data/timers", forbidden),
+        ("bob.viewer", "GET", "/v1/data/search?collection=a&count=true", forbidden),
         ("bob.viewer", "GET", "/v1/split", ok),
         ("bob.viewer", "POST", "/v1/split", forbidden),
         ("bob.viewer", "GET", "/v1/split/parcel", forbidden),

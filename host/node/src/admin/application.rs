@@ -1,15 +1,16 @@
-//! `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/jobs` and `/v1/data/timers`: show the data of the module by the
-//! collections that it declares.
+//! `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/search`, `/v1/data/jobs` and `/v1/data/timers`: show the data of the
+//! module by the collections that it declares.
 
 use axum::Json;
 use quorate_admin_api::{
-    Catalog, DataAt, ErrorCode, JobPage, JobSelection, RowPage, RowSelection, TimerPage,
+    Catalog, DataAt, ErrorCode, JobPage, JobSelection, Matches, RowPage, RowSelection, TimerPage,
     TimerSelection,
 };
 use quorate_core::query;
 use quorate_gateway::monitor::TimerDigest;
 use quorate_rows::{Application, ReadError, RowReader};
 
+use super::data::page_timer;
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
 use super::state::{Admin, AdminState};
@@ -25,7 +26,22 @@ pub(super) async fn rows(
     admin: Admin,
     Params(selection): Params<RowSelection>,
 ) -> Reply<DataAt<RowPage>> {
-    read(&admin, selection.stale, move |application, rows| application.rows(&selection, rows)).await
+    let driver = admin.driver.clone();
+    read(&admin, selection.stale, move |application, reader| {
+        application.rows(&selection, reader, page_timer(driver))
+    })
+    .await
+}
+
+pub(super) async fn search(
+    admin: Admin,
+    Params(selection): Params<RowSelection>,
+) -> Reply<DataAt<Matches>> {
+    let driver = admin.driver.clone();
+    read(&admin, selection.stale, move |application, reader| {
+        application.matching_entries(&selection, reader, page_timer(driver))
+    })
+    .await
 }
 
 pub(super) async fn jobs(

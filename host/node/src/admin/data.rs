@@ -10,6 +10,7 @@ use quorate_admin_api::{
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 use quorate_rows::DeclaredKeys;
+use quorate_runtime::drive::Driver;
 
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params, page_limit};
@@ -17,9 +18,15 @@ use super::state::{Admin, AdminState};
 
 /// The keys of a collection (a map or table of the module) are counted only up to this number, to avoid a full scan.
 const COUNTED_KEYS_MAX: u64 = 1000;
-/// The longest time that a request spends on counting keys and bytes. A longer count could exceed the caller's time
+/// The longest time that a request spends on counting or searching. A longer request could exceed the caller's time
 /// limit, and its view would keep old pages of the file from being reused.
-const SIZE_PAGE_TIME: Duration = Duration::from_millis(500);
+const PAGE_TIME: Duration = Duration::from_millis(500);
+
+/// Returns a function that tells whether the time for a page is up.
+pub(super) fn page_timer(driver: Driver) -> impl Fn() -> bool {
+    let end = driver.now() + PAGE_TIME;
+    move || driver.now() >= end
+}
 
 pub(super) async fn collections(
     admin: Admin,
@@ -39,8 +46,7 @@ pub(super) async fn sizes(
     let driver = admin.driver.clone();
     read(&admin, stale, move |state| {
         let declared = if rows { manager.declared_collections(&**state)? } else { None };
-        let end = driver.now() + SIZE_PAGE_TIME;
-        quorate_rows::sizes(state, &start, &declared.unwrap_or_default(), || driver.now() >= end)
+        quorate_rows::sizes(state, &start, &declared.unwrap_or_default(), page_timer(driver))
     })
     .await
 }
