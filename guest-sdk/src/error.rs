@@ -86,6 +86,10 @@ impl Error {
     pub const NO_OWNER: u32 = codes::NO_OWNER;
     /// The service is being split, and the command had no effect. Send it again.
     pub const FROZEN: u32 = codes::FROZEN;
+    /// A [`Feed`](crate::Feed) has trimmed events that follow the consumer's position.
+    pub const FEED_TRIMMED: u32 = codes::FEED_TRIMMED;
+    /// A [`Feed`](crate::Feed) has never had the consumer's position, for example because the cluster was restored.
+    pub const FEED_OTHER_HISTORY: u32 = codes::FEED_OTHER_HISTORY;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

@@ -8,6 +8,7 @@
 //!   entries by other fields, and [`Sequence`] numbers things.
 //! - [`Timers`] call the module later, once or repeatedly.
 //! - [`Context::send`] sends a request to a client. [`Topics`] sends one to all subscribers.
+//! - A [`Feed`] has events that consumers follow in order.
 //! - [`Jobs`] gives work to clients, and repeats it after a failure.
 //! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] lists all
 //!   sessions.
@@ -123,10 +124,10 @@ pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use split::Owner;
 pub use store::{
-    AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, Groups, HasPrefix, Index, Item, Job,
-    JobState, JobTotals, Jobs, Key, Map, Matches, Outbox, Page, Piece, Range, Rows, Sequence,
-    SessionMap, Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, TextField, Timers,
-    Topics, Totals, TypedJobs, Upgrade, words,
+    AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, Feed, FeedEvent, FeedPage, Groups,
+    HasPrefix, Index, Item, Job, JobState, JobTotals, Jobs, Key, Map, Matches, Outbox, Page, Piece,
+    Range, Rows, Sequence, SessionMap, Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex,
+    TextField, Timers, Topics, Totals, TypedJobs, Upgrade, words,
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;
@@ -284,7 +285,8 @@ pub use quorate_guest_macros::Row;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
-    // `Owner`, `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these names.
+    // `Feed`, `Owner`, `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these
+    // names.
 
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};

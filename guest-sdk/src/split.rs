@@ -36,7 +36,7 @@
 //!
 //! Only the staying half gets:
 //!
-//! - Data that the author has declared to stay, and *dropped* collections, which the module no longer uses.
+//! - Feeds, data that the author has declared to stay, and *dropped* collections, which the module no longer uses.
 //! - The library's timers whose key begins with a zero byte. They continue work for a session, such as removing its
 //!   entries after it has ended, and the moving half begins without sessions.
 //!

@@ -10,13 +10,14 @@
 //! The collections are in `store/`. This file has what they share: [`Store`] and [`StoreMut`], which read and write
 //! bytes, and [`Name`], which encodes and decodes the keys and values of one collection.
 //!
-//! Four topics have a directory beside their file. The library for TypeScript has the same ones.
+//! Five topics have a directory beside their file. The library for TypeScript has the same ones.
 //!
 //! | directory | content |
 //! |---|---|
 //! | `table/` | indexes, their totals, and the versions of rows |
 //! | `search/` | the rules that turn a text into words |
 //! | `jobs/` | work for clients, and schedules |
+//! | `feed/` | the stored form of a feed |
 //! | `migration/` | the work of a deployment: the check of the data, conversions, and the preparation of indexes |
 
 pub(crate) mod atomic;
@@ -26,6 +27,7 @@ pub(crate) mod correction;
 mod cursor;
 pub(crate) mod declaration;
 pub(crate) mod division;
+mod feed;
 mod item;
 pub(crate) mod jobs;
 mod key;
@@ -46,6 +48,7 @@ mod timers;
 mod topics;
 
 pub use collection::{Collection, Collections};
+pub use feed::{Feed, FeedEvent, FeedPage};
 pub use item::Item;
 pub use jobs::Jobs;
 pub use jobs::job::{FailedJob, Job, JobState, JobTotals};
@@ -80,6 +83,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 /// Runs the examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/build/data.md")]
+#[doc = include_str!("../../docs/build/feeds.md")]
 #[doc = include_str!("../../docs/build/invariants.md")]
 #[doc = include_str!("../../docs/build/jobs.md")]
 #[doc = include_str!("../../docs/build/messages.md")]

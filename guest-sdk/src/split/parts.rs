@@ -16,8 +16,8 @@ use crate::store::division::{Division, OwnedJobs, OwnedRows, Rule};
 /// `quorate.moved` leads from the id of a row to the partition that has the row.
 const COPIED_RECORDS: [&str; 2] = [names::TABLES, names::MOVED];
 /// The progress of the messages that this partition has sent and received. The moving half needs none, because other
-/// partitions know it as a new sender and receiver.
-const STAYING_RECORDS: [&str; 2] = [names::PAIRS, names::INBOX];
+/// partitions know it as a new sender and receiver. Its feeds begin empty too.
+const STAYING_RECORDS: [&str; 3] = [names::PAIRS, names::INBOX, names::FEEDS];
 /// The library's own records that neither half gets.
 pub(super) const SKIPPED_RECORDS: [&str; 6] = [
     // These three say which partition a cluster is (`place.rs`). The old values do not hold for a half.

@@ -37,6 +37,7 @@ use crate::module::Module;
 use crate::split::forwards;
 use crate::state_versions::StateVersions;
 use crate::store::declaration::Declaration;
+use crate::store::feed::log::records_of;
 use crate::store::migration::activation::PreviousIndexes;
 use crate::store::migration::budget::{visit, visit_prefix};
 use crate::store::migration::stored::Stored;
@@ -98,7 +99,7 @@ impl SavedCursor {
 /// The progress of one conversion.
 #[derive(Debug, Default)]
 struct Position {
-    /// True once all entries are done. Only the rebuild of the indexes is left then, or in a rename the forwards.
+    /// True once all entries are done. Only the rebuild of the indexes is left then, or the library's own records.
     is_converted: bool,
     /// The stored key at which to continue. Empty at the start.
     next_key: Vec<u8>,
@@ -471,7 +472,10 @@ impl<M: Module> Context<'_, M> {
                 }
                 table_record::delete(cx, old)?;
             }
-            let next = copy_forwards(cx, old, new, &position.next_key)?;
+            let next = match move_feed_records(cx, old, new, &position.next_key)? {
+                Some(next_key) => Some(next_key),
+                None => copy_forwards(cx, old, new, &position.next_key)?,
+            };
             Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
@@ -488,14 +492,38 @@ impl<M: Module> Context<'_, M> {
         self.note_input(|| Stored::of_keys::<()>(name.0, UNREAD));
         run(self, name, |cx, position| {
             bypass::set_bypassed(cx, name.0, true);
-            let next = delete_with_totals(cx, name.0, &position.next_key, |_| true)?;
-            if let Some(next_key) = next {
-                return Ok(Some(Position { is_converted: false, next_key }));
+            if !position.is_converted {
+                let next = delete_with_totals(cx, name.0, &position.next_key, |_| true)?;
+                if let Some(next_key) = next {
+                    return Ok(Some(Position { is_converted: false, next_key }));
+                }
+                table_record::delete(cx, name)?;
             }
-            table_record::delete(cx, name)?;
-            Ok(None)
+            let next = visit_prefix(cx, &records_of(name), &position.next_key, |cx, key, _| {
+                cx.store_mut().delete(key)
+            })?;
+            Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
+}
+
+/// Moves the records of a renamed feed, so that its consumers can go on. Returns the key at which to continue.
+fn move_feed_records<M: Module>(
+    cx: &mut Context<'_, M>,
+    old: Name,
+    new: Name,
+    from: &[u8],
+) -> Result<Option<Vec<u8>>> {
+    let old_prefix = records_of(old);
+    let new_prefix = records_of(new);
+    visit_prefix(cx, &old_prefix, from, |cx, key, value| {
+        let moved = [&new_prefix, &key[old_prefix.len()..]].concat();
+        if cx.store().get(&moved)?.is_some() {
+            return Err(would_overwrite(old, new));
+        }
+        cx.store_mut().put(&moved, value)?;
+        cx.store_mut().delete(key)
+    })
 }
 
 /// Lets ids lead to the renamed rows that a split has moved. Returns the key at which to continue.
@@ -524,12 +552,13 @@ pub(super) fn moved_key(
     // A stored key begins with a prefix: the name of its collection, and a zero byte.
     let moved = [&new.prefix(), &stored[old.0.len() + 1..]].concat();
     if cx.store().get(&moved)?.is_some() {
-        return Err(misuse(format!(
-            "{} would overwrite data of {}: first rename or delete that collection",
-            old.0, new.0
-        )));
+        return Err(would_overwrite(old, new));
     }
     Ok(moved)
+}
+
+fn would_overwrite(Name(old): Name, Name(new): Name) -> Error {
+    misuse(format!("{old} would overwrite data of {new}: first rename or delete that collection"))
 }
 
 /// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Then deletes the record

@@ -9,7 +9,7 @@
 //! stores. Only the module can tell which ids its collections store, so each call responds with the next such id.
 //! If sessions 1 and 3 are live, and the collections store 2 and 3, the calls are: 1 exists, 2 is gone, 3 exists.
 
-use quorate_layout::names::{SCHEDULE_PREFIX, SESSION_END_TIMER};
+use quorate_layout::names::{SCHEDULE_PREFIX, SESSION_END_TIMER, TRIM_TIMER};
 
 use crate::context::{Context, SessionHook};
 use crate::error::Result;
@@ -80,8 +80,8 @@ pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Re
             return Ok(true);
         }
     }
-    // Drop the timer of a schedule that has since been changed or removed.
-    Ok(timer.key.starts_with(SCHEDULE_PREFIX.as_bytes()))
+    // Drop the timer of a schedule or feed that has since been changed or removed.
+    Ok(timer.key.starts_with(SCHEDULE_PREFIX.as_bytes()) || timer.key.starts_with(TRIM_TIMER))
 }
 
 /// Panics if the module does not list a collection, which would then keep the entries of ended sessions.

@@ -8,6 +8,7 @@ mod data_check;
 mod declarations;
 mod derived_rows;
 mod exact_values;
+mod feeds;
 mod halves;
 mod handled_errors;
 mod kept_rows;

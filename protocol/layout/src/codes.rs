@@ -26,3 +26,5 @@ pub const MOVED: u32 = 0xffff_0018;
 pub const NO_OWNER: u32 = 0xffff_0019;
 pub const FROZEN: u32 = 0xffff_001a;
 pub const PAUSED: u32 = 0xffff_001b;
+pub const FEED_TRIMMED: u32 = 0xffff_001c;
+pub const FEED_OTHER_HISTORY: u32 = 0xffff_001d;

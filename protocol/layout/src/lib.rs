@@ -10,6 +10,7 @@
 
 pub mod calls;
 pub mod codes;
+pub mod feeds;
 pub mod jobs;
 pub mod key;
 pub mod messages;

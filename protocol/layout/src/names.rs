@@ -25,6 +25,8 @@ pub const TABLES: &str = "quorate.tables";
 pub const TOTALS: &str = "quorate.totals";
 /// Notes the values that several rows have in a staged unique index.
 pub const DUPLICATES: &str = "quorate.duplicates";
+/// Has the ends of each feed, and finds its events by their keys.
+pub const FEEDS: &str = "quorate.feeds";
 /// Takes the place of a table's name in the description of the indexes, where the host calls an index valid.
 pub const VALID_INDEX: &str = "quorate.valid";
 
@@ -39,6 +41,8 @@ pub const REPAIR_TIMER: &[u8] = b"\0repair\0";
 pub const ASSIGN_TIMER: &[u8] = b"\0assign\0";
 /// Removes the remaining entries of an ended session.
 pub const SESSION_END_TIMER: &[u8] = b"\0session-end\0";
+/// Trims the old events of a feed. The name of the feed follows.
+pub const TRIM_TIMER: &[u8] = b"\0trim\0";
 /// Runs a schedule. Its name, a space and the due minute follow.
 pub const SCHEDULE_PREFIX: &str = "quorate:schedule ";
 

@@ -11,6 +11,7 @@ use crate::messages::is_own_key;
 use crate::module::Module;
 use crate::store::Store;
 use crate::store::cursor::after;
+use crate::store::feed;
 use crate::store::migration::stored::Stored;
 use crate::store::table::duplicates::NOTES;
 use crate::store::table::leftovers::is_clearing;
@@ -109,9 +110,11 @@ fn encode_response(decoded_count: u32, next_key: &[u8], unknown_names: &[&[u8]])
 ///
 /// - the state of messages and partitions (`is_own_key`),
 /// - the progress of a table's background work (`RECORDS`),
-/// - the duplicates in an index (`NOTES`), and its counts and sums (`TOTALS`).
+/// - the duplicates in an index (`NOTES`), and its counts and sums (`TOTALS`),
+/// - the records of feeds.
 pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
-    is_own_key::<M>(key) || [RECORDS, NOTES, TOTALS].iter().any(|name| name.strip(key).is_some())
+    let names = [RECORDS, NOTES, TOTALS, feed::log::RECORDS];
+    is_own_key::<M>(key) || names.iter().any(|name| name.strip(key).is_some())
 }
 
 /// Adds the key to an error: decoded if possible, and without the name of the collection. The first of `types`
