@@ -62,6 +62,10 @@ export class Refusal extends Error {
   static readonly NO_OWNER = 0xffff_0019;
   /** The service is being split, and the command had no effect. Send it again. */
   static readonly FROZEN = 0xffff_001a;
+  /** A feed has trimmed events that follow the consumer's position. */
+  static readonly FEED_TRIMMED = 0xffff_001c;
+  /** A feed has never had the consumer's position, for example because the cluster was restored. */
+  static readonly FEED_OTHER_HISTORY = 0xffff_001d;
 
   readonly code: number;
 

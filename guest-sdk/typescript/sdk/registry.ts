@@ -8,6 +8,7 @@ import type { Requests } from "./requests.ts";
 import type { Owned } from "./split/declarations.ts";
 import type { Collection, FiredTimer } from "./store/collection.ts";
 import type { Editable } from "./store/editable.ts";
+import type { Retention } from "./store/feed.ts";
 import type { Schedule } from "./store/jobs/schedules.ts";
 import type { JobsInterface } from "./store/jobs/typed-jobs.ts";
 import type { Stored } from "./store/migration/stored.ts";
@@ -17,6 +18,7 @@ interface Registry {
   /** Handles the author's timers, by each of their names. */
   timers: Record<string, (cx: Context, timer: FiredTimer) => void>;
   schedules: Schedule[];
+  feeds: Retention[];
   /** The types of all stored data, for the check before a deployment. */
   stored: Stored[];
   /** The collections that `quorate data` can change, with the options that may forbid it. */
@@ -36,6 +38,7 @@ export const registry: Registry = {
   collections: [],
   timers: Object.create(null),
   schedules: [],
+  feeds: [],
   stored: [],
   editable: [],
   owned: [],

@@ -45,7 +45,16 @@ function followTutorial(manual: string, module: string) {
 
 /** Writes the modules of the other pages. There, a block that begins with `import` is a whole module. */
 function writeExamples() {
-  const topics = ["data", "jobs", "messages", "migrations", "partitions", "totals-and-search", "users"];
+  const topics = [
+    "data",
+    "feeds",
+    "jobs",
+    "messages",
+    "migrations",
+    "partitions",
+    "totals-and-search",
+    "users",
+  ];
   const pages = topics.map((topic) => `docs/build/${topic}.md`);
   const text = pages.map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {

@@ -13,8 +13,11 @@ import { cannotSplit, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
  * `quorate.moved` finds a row by its id, if a split has put the row into a different partition than the id selects.
  */
 const COPIED_RECORDS = ["quorate.tables", "quorate.moved"];
-/** These say how many messages were sent to each partition, and received from it. The new cluster starts at none. */
-const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
+/**
+ * The first two say how many messages were sent to each partition, and received from it. The new cluster starts at none,
+ * and its feeds begin empty too.
+ */
+const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox", "quorate.feeds"];
 /**
  * The records that a split does not copy. Each half gets its own while it is built, except for the queue of messages,
  * which must be empty.

@@ -17,6 +17,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { forwardsOf } from "../split/forwards.ts";
 import { type IndexDescription, namedInMigration, type PreviousIndexes, prefixOf } from "./collection.ts";
 import { firstKey } from "./cursor.ts";
+import { recordsOf } from "./feed/log.ts";
 import { visit } from "./migration/budget.ts";
 import { CARRYOVER_BYTES, Carryover } from "./migration/carryover.ts";
 import { noteInput } from "./migration/inputs.ts";
@@ -176,16 +177,20 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
   if (old === prefix) return;
   noteInput({ name: oldName });
   requireOneVersion(oldName);
-  const move = (key: Bytes, value: Bytes) => {
-    const moved = checkKey(prefix + key.slice(old.length));
-    if (host.has(moved)) {
-      throw misuse(`${oldName} would overwrite data of ${name}: first rename or delete that collection`);
-    }
-    put(moved, value);
-    remove(key);
+  const moveAll = (oldPrefix: Bytes, newPrefix: Bytes): Pass => {
+    const move = (key: Bytes, value: Bytes) => {
+      const moved = checkKey(newPrefix + key.slice(oldPrefix.length));
+      if (host.has(moved)) {
+        throw misuse(`${oldName} would overwrite data of ${name}: first rename or delete that collection`);
+      }
+      put(moved, value);
+      remove(key);
+    };
+    return (from) => visit(oldPrefix, from, move);
   };
-  const moveAll: Pass = (from) => visit(old, from, move);
-  const passes = [moveAll, copyForwards(oldName, name), forgetVersions(oldName), ...then];
+  // The records of a feed move too, so that its consumers can go on.
+  const moves = [moveAll(old, prefix), moveAll(recordsOf(oldName), recordsOf(name))];
+  const passes = [...moves, copyForwards(oldName, name), forgetVersions(oldName), ...then];
   bypassing(oldName, () => convert(name, passes));
 }
 
@@ -204,7 +209,8 @@ export function deleteCollection(_cx: Context, name: string): void {
   const prefix = prefixOf(name);
   noteInput({ name });
   const removeAll: Pass = (from) => deleteWithTotals(name, from || prefix);
-  bypassing(name, () => convert(name, [removeAll, forgetVersions(name)]));
+  const removeFeedRecords: Pass = (from) => visit(recordsOf(name), from, (key) => remove(key));
+  bypassing(name, () => convert(name, [removeAll, removeFeedRecords, forgetVersions(name)]));
 }
 
 /**

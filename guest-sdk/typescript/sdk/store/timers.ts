@@ -18,6 +18,7 @@ import { BAD, wrongType } from "../types/mismatch.ts";
 import { toMicros } from "../types/numbers.ts";
 import type { KeyType } from "../types/type.ts";
 import { type FiredTimer, type Keys, keysOf } from "./collection.ts";
+import { TRIM_TIMER } from "./feed/log.ts";
 import { fireSchedule } from "./jobs/schedules.ts";
 import { declareStored } from "./migration/stored.ts";
 import { continueEnd } from "./session-hooks.ts";
@@ -162,7 +163,7 @@ export function timers<K>(
   return new Timers(name, key, handler, options);
 }
 
-/** Passes a timer to its owner: the author's timers, an ended session, a table, a collection of jobs, or a schedule. */
+/** Passes a timer to its owner: the author's timers, an ended session, a table, jobs, a schedule, or a feed. */
 export function fireTimer(cx: Context, timer: FiredTimer): void {
   const { key } = timer;
   const fire = registry.timers[key.substring(0, key.indexOf("\0"))];
@@ -174,6 +175,11 @@ function fireLibraryTimer(cx: Context, timer: FiredTimer): void {
   if (continueEnd(cx, timer) || fireBackgroundTimer(timer)) return;
   if (registry.collections.some((collection) => collection.timer?.(cx, timer))) return;
   if (fireSchedule(cx, timer)) return;
+  if (timer.key.startsWith(TRIM_TIMER)) {
+    // The feed may have been renamed or removed since.
+    registry.feeds.find(({ timerKey }) => timerKey === timer.key)?.fire();
+    return;
+  }
   // An earlier version of the module may have set it.
   const name = percentEncoded(timer.key.split("\0", 1)[0] ?? "");
   console.warn(`a timer of "${name}" fired, but the module declares no such timers`);

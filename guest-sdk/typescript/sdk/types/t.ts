@@ -6,7 +6,7 @@ import { array, type Json, json, record, recursive, type TupleType, tuple } from
 import { bigInteger, float, integer, type Limits, timestamp } from "./numbers.ts";
 import { type Fields, type ObjectOf, object, type RequiredFields, type RequiredNames } from "./object.ts";
 import { boolean, bytes, nothing, oneOfStrings, string, uuid } from "./scalars.ts";
-import type { AnyType, Infer, KeyType, Type } from "./type.ts";
+import { type AnyType, type Infer, type KeyType, Type } from "./type.ts";
 import { union } from "./union.ts";
 
 /** A part of a list. */
@@ -14,6 +14,35 @@ export interface Page<T> {
   items: T[];
   /** The cursor with which to ask for the next page. The last page has none. */
   next: string | null;
+}
+
+/** A part of a feed. */
+export interface FeedPage<E> {
+  events: FeedEvent<E>[];
+  /** The position after which the next page begins. It equals the argument `after` if no newer event exists. */
+  next: string;
+}
+
+export interface FeedEvent<E> {
+  /** Pass this as `after` to continue behind this event. */
+  position: string;
+  event: E;
+}
+
+function feedPage<E>(event: AnyType<E>): Type<FeedPage<E>> {
+  const positioned = object({
+    position: string.describe("Pass this as `after` to continue behind this event."),
+    event: event.describe("The event, as the module has appended it."),
+  }).describe("An event of a feed.");
+  const page = object({
+    events: array(positioned).describe("The events of this page, in order."),
+    next: string.describe(
+      "The position after which the next page begins. It equals the argument `after` if no newer event exists.",
+    ),
+  }).describe("A part of a feed.");
+  // The extra keyword tells generators and the CLI that consumers can follow the query.
+  const schema: typeof page.schema = (definitions) => ({ ...page.schema(definitions), "x-feed": true });
+  return new Type({ ...page, schema }) as Type<FeedPage<E>>;
 }
 
 declare const idName: unique symbol;
@@ -93,4 +122,6 @@ export const t = {
         .nullable()
         .describe("The cursor with which to ask for the next page. The last page has none."),
     }).describe("A part of a list."),
+  /** The result of `read` on a feed. */
+  feedPage,
 };

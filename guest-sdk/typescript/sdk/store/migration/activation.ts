@@ -143,6 +143,8 @@ export function prepare(description: Bytes, cursor: Bytes): Bytes {
   // All collections are prepared, so they may now set their timers.
   for (const collection of collections) collection.activate?.(previous);
   startSchedules();
+  // This module may have a shorter retention than the previous one.
+  for (const retention of registry.feeds) retention.setTimer();
   // A collection of jobs stores the sessions of its workers. It may have missed some that began or ended under the
   // other version, so ask the host about them (session-hooks.ts).
   const followsSessions = collections.some((collection) => collection.sessionsPrefix !== undefined);

@@ -8,6 +8,7 @@ import { FunctionFailed, malformedPayload, Refusal } from "../../errors.ts";
 import { isLibraryKey } from "../../place.ts";
 import { registry } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
+import { FEED_RECORDS } from "../feed/log.ts";
 import { after, past } from "../store.ts";
 import { NOTES } from "../table/duplicates.ts";
 import { isClearing } from "../table/leftovers.ts";
@@ -77,5 +78,5 @@ function isIndex(name: string): boolean {
 
 /** Returns true if the library uses the key for its own bookkeeping, such as the totals of an index. */
 function belongsToLibrary(key: Bytes): boolean {
-  return isLibraryKey(key) || [RECORDS, NOTES, TOTALS].some((prefix) => key.startsWith(prefix));
+  return isLibraryKey(key) || [RECORDS, NOTES, TOTALS, FEED_RECORDS].some((prefix) => key.startsWith(prefix));
 }
