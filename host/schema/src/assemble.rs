@@ -41,7 +41,7 @@ pub fn append(code: &[u8], schema: &[u8]) -> Result<Vec<u8>, Error> {
     }
     let json = serde_json::to_vec(&assembled)?;
     // Append only a schema that can be read again.
-    Schema::parse(&json)?;
+    Schema::parse(&json)?.check_feeds()?;
     Ok(section::append(code, SECTION, &json))
 }
 

@@ -54,7 +54,8 @@
 //!   id.
 //! - `x-user-key`, instead of `x-key`, is `true` if the partition key is the user's id.
 //!
-//! The schema of a message can have `x-key` and `x-id-of` too, and `x-from`, which lists the accepted senders.
+//! The schema of a message can have `x-key` and `x-id-of` too, and `x-from`, which lists the accepted senders. In
+//! `results`, `x-feed` is `true` for the page of a feed.
 
 pub mod ambiguous_keys;
 #[cfg(feature = "wasm")]
@@ -64,6 +65,7 @@ mod compat;
 pub mod conversion_query;
 pub mod description;
 mod error_classes;
+mod feeds;
 mod function_names;
 mod model;
 mod openapi;
@@ -114,6 +116,10 @@ pub enum Error {
     Present,
     #[error("two types are named `{0}`; rename one with #[schemars(rename = \"...\")]")]
     SameName(String),
+    #[error(
+        "the query `{0}` returns the page of a feed, so it needs the optional argument `after`"
+    )]
+    NoPosition(String),
 }
 
 /// The schema of a module.

@@ -18,6 +18,9 @@ use crate::{NamedError, Operation, Schema, items, path_segment, types};
 const TEMPLATE: &str = include_str!("openapi.json");
 /// The media type of a *problem*: an error in the format of RFC 9457.
 const PROBLEM: &str = "application/problem+json";
+const FEED_EVENTS: &str = "The events of the feed, with the position as `id`, and the event as JSON in `data`. Events \
+    of the types `problem` and `end` have a problem instead. When the response ends, send the request again with the \
+    last `id`, to any node.";
 
 // JSON pointers from a path item to the schemas of its request and its response. `~1` stands for `/`.
 const BODY: &str = "/post/requestBody/content/application~1json/schema";
@@ -87,6 +90,7 @@ impl Schema {
             self.add_paths(route, &mut document["paths"]);
         }
         combine_live_queries(&mut document["paths"]["/v1/live"]);
+        self.add_feeds(&mut document["paths"]);
 
         let components = self.component_names();
         for (name, component) in &components {
@@ -121,6 +125,26 @@ impl Schema {
             paths[named_path] = self.named_path_item(route, &operation, common.clone());
         }
         paths[general_path] = general;
+    }
+
+    /// Adds a path for each query that reads a feed. It begins as a copy of the query's live path.
+    fn add_feeds(&self, paths: &mut Value) {
+        for query in self.queries() {
+            let Some(event) = self.feed_event_schema(&query) else { continue };
+            let segment = path_segment(query.name);
+            let mut item = paths[format!("/v1/live/{segment}")].clone();
+            set_schema(&mut item, EVENT, &event["properties"]["event"]);
+            let post = &mut item["post"];
+            post["operationId"] = format!("feed-{}", query.name).into();
+            post["responses"]["200"]["description"] = FEED_EVENTS.into();
+            if let Value::Array(parameters) = &mut post["parameters"] {
+                parameters.push(json!({
+                    "name": "Last-Event-ID", "in": "header", "schema": { "type": "string" },
+                    "description": "Continues after this position, in place of the argument `after`",
+                }));
+            }
+            paths[format!("/v1/feed/{segment}")] = item;
+        }
     }
 
     /// Narrows a copy of the general path to one command or query.
