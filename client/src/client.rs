@@ -250,7 +250,7 @@ impl Client {
         self.query_with(Consistency::Stale, payload).await
     }
 
-    async fn query_with(
+    pub(crate) async fn query_with(
         &self,
         consistency: Consistency,
         payload: Vec<u8>,

@@ -33,8 +33,8 @@
 //!
 //! # Features
 //!
-//! - `typed`: calls with the Rust types of a module instead of bytes, workers for its typed jobs, and a client
-//!   of a service with partitions.
+//! - `typed`: calls with the Rust types of a module instead of bytes, workers for its typed jobs, consumers of its
+//!   feeds, and a client of a service with partitions.
 //! - `blocking`: a client for programs without an async runtime.
 //!
 //! # Simulation
@@ -50,6 +50,8 @@ mod builder;
 mod client;
 mod error;
 mod events;
+#[cfg(feature = "typed")]
+mod follow;
 mod handlers;
 mod idempotent;
 #[doc(hidden)]
@@ -80,6 +82,13 @@ pub use error::{
     NotAppliedReason, SessionEndReason, StaleQueryError, TransportError,
 };
 pub use events::{ClientEvent, ClientEventKind, ClientEvents, MissedEvents};
+#[cfg(all(feature = "typed", feature = "blocking"))]
+pub use follow::BlockingFollower;
+#[cfg(feature = "typed")]
+#[doc(hidden)]
+pub use follow::PageReader;
+#[cfg(feature = "typed")]
+pub use follow::{Follow, Follower};
 pub use handlers::{RequestHandlers, UnhandledRequest};
 pub use idempotent::Idempotent;
 #[cfg(feature = "typed")]

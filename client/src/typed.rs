@@ -139,7 +139,7 @@ impl<M: Module> Caller<M> for &crate::blocking::Client {
     }
 }
 
-fn payload<T: 'static>(call: &TypedCall<T>) -> Result<Vec<u8>, TypedCallError> {
+pub(crate) fn payload<T: 'static>(call: &TypedCall<T>) -> Result<Vec<u8>, TypedCallError> {
     call.payload().map_err(|_| TypedCallError::NotEncodable)
 }
 

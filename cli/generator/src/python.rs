@@ -3,7 +3,7 @@
 //! The *runtime* is the code in `client/python/`, which is the same for all modules.
 //!
 //! For a module `kv`, the file has the blocking class `Kv` and the class `AsyncKv` for asyncio. Each
-//! command is a method of these classes. Queries, live queries and workers are *groups*: classes of
+//! command is a method of these classes. Queries, live queries, feeds and workers are *groups*: classes of
 //! their own, which a program reaches through a property, as in `kv.query.get(…)`.
 //!
 //! A `Scope` hands out names, and appends `_` to one that is taken: beside a command `live`, the property for live
@@ -17,7 +17,8 @@ use quorate_schema::{Schema, Type};
 
 use crate::names::Scope;
 use crate::python_methods::{
-    Method, RuntimeMethod, Style, WorkerMethod, named_functions, unnamed_command, unnamed_query,
+    Method, RuntimeMethod, Style, WorkerMethod, feed_methods, named_functions, unnamed_command,
+    unnamed_query,
 };
 use crate::python_names::{PROPERTY, imports_for};
 use crate::python_types::{PythonTypes, docstring};
@@ -168,6 +169,8 @@ struct ClientClass {
     queries: Option<NamedQueries>,
     /// The methods that run a worker, one for each of the module's job queues. `None` if its schema declares none.
     workers: Option<Workers>,
+    /// `None` if no query reads a feed.
+    feeds: Option<Feeds>,
     /// The code and the class of each named error, as entries of a dictionary.
     errors: Vec<String>,
 }
@@ -184,6 +187,12 @@ struct Workers {
     /// The client's property for the workers, usually `work`.
     property: String,
     methods: Vec<WorkerMethod>,
+}
+
+struct Feeds {
+    /// The client's property for the feeds, usually `follow`.
+    property: String,
+    methods: Vec<Method>,
 }
 
 impl ClientClass {
@@ -236,6 +245,9 @@ impl ClientClass {
         } else {
             Some(PartitionMethods::named_in(&mut member_names))
         };
+        let feeds = (queries.as_ref().map(|queries| feed_methods(types, &queries.methods)))
+            .filter(|methods| !methods.is_empty())
+            .map(|methods| Feeds { property: member_names.add("follow"), methods });
         Self {
             name,
             command_type,
@@ -244,6 +256,7 @@ impl ClientClass {
             partition_methods,
             queries,
             workers,
+            feeds,
             errors,
         }
     }
@@ -316,6 +329,15 @@ impl ClientClass {
                 methods: workers.methods.iter().map(|worker| worker.in_style(style)).collect(),
             });
         }
+        if let Some(feeds) = &self.feeds {
+            groups.push(Group {
+                property: feeds.property.clone(),
+                noun: "feeds",
+                class: types.add_name(&format!("{client_class}Feeds")),
+                target: RuntimeMethod::Follow,
+                methods: feeds.methods.clone(),
+            });
+        }
         groups
     }
 }
@@ -329,7 +351,7 @@ fn class_name(types: &mut PythonTypes<'_>, blocking_name: &str, style: Style) ->
     }
 }
 
-/// A class with the queries, the live queries or the workers of a client.
+/// A class with the queries, the live queries, the feeds or the workers of a client.
 struct Group {
     /// The client's property that returns the group.
     property: String,

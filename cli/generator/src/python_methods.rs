@@ -43,6 +43,8 @@ pub(super) enum RuntimeMethod {
     Ask,
     /// Begins a live query.
     Live,
+    /// Follows a feed.
+    Follow,
     /// Runs a worker for jobs.
     Work,
 }
@@ -53,8 +55,14 @@ impl RuntimeMethod {
             Self::Call => "_call",
             Self::Ask => "_ask",
             Self::Live => "_live",
+            Self::Follow => "_follow",
             Self::Work => "_work",
         }
+    }
+
+    /// Returns true if the method returns an iterator at once, and so is not a coroutine in either style.
+    fn returns_iterator(self) -> bool {
+        matches!(self, Self::Live | Self::Follow)
     }
 }
 
@@ -112,24 +120,29 @@ impl Method {
         format!("\n    {keyword} {name}({parameters}) -> {result}:\n{description}        {body}\n")
     }
 
-    /// A live query is not a coroutine in either style. It returns an iterator at once.
     fn is_coroutine(&self, style: Style) -> bool {
-        style == Style::Asyncio && self.target != RuntimeMethod::Live
+        style == Style::Asyncio && !self.target.returns_iterator()
     }
 
     fn return_annotation(&self, style: Style) -> String {
         let result = &self.result;
-        if self.target != RuntimeMethod::Live {
-            return result.clone();
+        match (self.target, style) {
+            (RuntimeMethod::Live, Style::Blocking) => format!("_Live[{result}]"),
+            (RuntimeMethod::Live, Style::Asyncio) => format!("_AsyncLive[{result}]"),
+            (RuntimeMethod::Follow, Style::Blocking) => {
+                format!("abc.Generator[{result}, None, None]")
+            }
+            (RuntimeMethod::Follow, Style::Asyncio) => {
+                format!("abc.AsyncGenerator[{result}, None]")
+            }
+            _ => result.clone(),
         }
-        let iterator = if style == Style::Asyncio { "_AsyncLive" } else { "_Live" };
-        format!("{iterator}[{result}]")
     }
 
     /// Returns the only statement of the method.
     fn body(&self, style: Style) -> String {
         let mut call = format!("self.{}({})", self.target.name(), self.arguments);
-        if self.target == RuntimeMethod::Live {
+        if self.target.returns_iterator() {
             return format!("return {call}");
         }
         if self.is_coroutine(style) {
@@ -173,6 +186,18 @@ pub(super) fn named_functions(
             arguments: format!("\"/{}\", {content}, {variant}", path_segment(operation.name)),
         };
         methods.push(if kind == PayloadKind::Command { method.into_command() } else { method });
+    }
+    methods
+}
+
+/// Returns a method for each query that reads a feed. `queries` has the methods of all queries, in their order.
+pub(super) fn feed_methods(types: &mut PythonTypes<'_>, queries: &[Method]) -> Vec<Method> {
+    let schema = types.schema;
+    let mut methods = Vec::new();
+    for (query, method) in schema.queries().iter().zip(queries) {
+        let Some(event) = schema.feed_event(query) else { continue };
+        let result = types.inline(&event, &format!("{}Event", query.name.to_upper_camel_case()));
+        methods.push(Method { result, target: RuntimeMethod::Follow, ..method.clone() });
     }
     methods
 }

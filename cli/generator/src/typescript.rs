@@ -58,6 +58,7 @@ const SHARED_NAMES: &[&str] = &[
     "type PageQuery",
     "type QuorateDate",
     "type QuorateDeadline",
+    "type QuorateFeedOptions",
     "type QuorateJob",
     "type QuorateJobHandler",
     "type QuorateLiveOptions",

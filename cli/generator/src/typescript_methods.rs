@@ -1,7 +1,7 @@
 //! Writes the members of a client's class in TypeScript.
 //!
-//! Each command is a method of the class. Queries, live queries and workers are grouped in the
-//! properties `query`, `live` and `work`. A module with partition keys also gets methods that choose
+//! Each command is a method of the class. Queries, live queries, feeds and workers are grouped in the
+//! properties `query`, `live`, `follow` and `work`. A module with partition keys also gets methods that choose
 //! partitions. Every method only passes its arguments on to the class `Quorate` in `client/typescript/src/client.ts`:
 //!
 //! ```text
@@ -65,7 +65,7 @@ pub(super) fn class_members(types: &TypeScriptTypes<'_>, class: &str, names: &mu
     if !key_path_entries(types.schema).is_empty() {
         text += &partition_methods(class, names);
     }
-    text
+    text + &feeds(types, names)
 }
 
 /// The parts of the method for one command or query.
@@ -178,6 +178,32 @@ fn queries(types: &TypeScriptTypes<'_>, member: &str, mode: &QueryMode) -> Strin
         let _ = writeln!(text, "      this.{runtime_method}({arguments}),");
     }
     text + "  };\n"
+}
+
+/// Returns the property `follow`, with a function for each query that reads a feed. Returns nothing without one.
+fn feeds(types: &TypeScriptTypes<'_>, members: &mut Scope) -> String {
+    let mut names = Scope::default();
+    let mut functions = String::new();
+    for query in &types.schema.queries() {
+        let Some(event) = types.schema.feed_event(query) else { continue };
+        let name = names.add(identifier(&query.name.to_lower_camel_case(), &[]));
+        let Signature { parameters, arguments, .. } =
+            Signature::of(types, PayloadKind::Query, query, "QuorateFeedOptions");
+        let event = types.inline(&event);
+        functions += &doc_comment(query.variant.description.as_deref(), "    ");
+        let _ = writeln!(
+            functions,
+            "    {name}: ({parameters}): AsyncGenerator<{event}, void, void> =>"
+        );
+        let _ = writeln!(functions, "      this.$follow({arguments}),");
+    }
+    if functions.is_empty() {
+        return functions;
+    }
+    let description =
+        "Returns the events of a feed, each once and in order, and waits for new ones.";
+    let member = members.add("follow");
+    format!("\n  /** {description} */\n  readonly {member} = {{\n{functions}  }};\n")
 }
 
 /// Returns the method `member`, for a module whose queries have no names.

@@ -47,6 +47,7 @@ from .blocking_io import (
 )
 from .deadline import _async_deadline, _Deadline
 from .errors import QuorateError
+from .feeds import _async_feed_events, _feed_events
 from .link import _Link, _Token
 from .live import _LiveQuery
 from .module_types import _ModuleTypes
@@ -247,6 +248,13 @@ class Quorate(_Client, Generic[_Command, _Request]):
         query = _LiveQuery(route, path, content, returns)
         return _Live(query.link, _live_results(query))
 
+    def _follow(
+        self, path: str, content: abc.Mapping[str, Any], returns: str | None
+    ) -> abc.Generator[Any, None, None]:
+        """Returns the events of a feed, after the position in the argument `after`."""
+        newest_pages = self._live(path, {**content, "after": "now"}, returns)
+        return _feed_events(content, lambda arguments: self._ask(path, arguments, returns), newest_pages)
+
     def _each_partition(self, ask: _Ask[Self, _Answer]) -> list[_Answer]:
         """Returns the result of `ask` for each partition. If one turns out to be split, asks its halves."""
         answers: dict[int, _Answer] = {}
@@ -353,6 +361,15 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         if query.route.needs_user:
             return _AsyncLive(_async_live_results_of_user(query))
         return _AsyncLive(_async_live_results(query))
+
+    def _follow(
+        self, path: str, content: abc.Mapping[str, Any], returns: str | None
+    ) -> abc.AsyncGenerator[Any, None]:
+        """Returns the events of a feed, after the position in the argument `after`."""
+        newest_pages = self._live(path, {**content, "after": "now"}, returns)
+        return _async_feed_events(
+            content, lambda arguments: self._ask(path, arguments, returns), newest_pages
+        )
 
     async def _each_partition(self, ask: _AsyncAsk[Self, _Answer]) -> list[_Answer]:
         """Returns the result of `ask` for each partition. If one turns out to be split, asks its halves."""

@@ -2,7 +2,7 @@
 
 // The class `Quorate`, which each generated client extends, and the options that programs pass to it.
 //
-// A generated method only calls `call`, `ask`, `$live` or `$work` with these arguments:
+// A generated method only calls `call`, `ask`, `$live`, `$follow` or `$work` with these arguments:
 //
 // - `path` is `/NAME` for a named command or query. It is empty if `content` is the whole payload.
 // - `content` has the arguments, or is `undefined` if the function has none.
@@ -20,6 +20,7 @@
 import { CallContext } from "./contexts.ts";
 import type { QuorateDeadline } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
+import { followFeed, type QuorateFeedOptions, type QuorateFeedQuery } from "./feeds.ts";
 import { LiveSubscription } from "./live.ts";
 import { RoutedSubscription } from "./live-routing.ts";
 import { type ModuleTypes, NO_TYPES } from "./module-types.ts";
@@ -29,6 +30,7 @@ import {
   checkObject,
   checkOptions,
   checkType,
+  FEED_OPTIONS,
   LIVE_OPTIONS,
   STREAM_OPTIONS,
   WORK_OPTIONS,
@@ -276,6 +278,22 @@ export class Quorate<C, N> {
     const scope = CallContext.current(this.$scope.tokens).liveScope(this.$scope);
     const route = this.$route(scope, "query", path, content);
     return new RoutedSubscription(new LiveSubscription(types, query, read, options), route).loop();
+  }
+
+  /** Returns the events of a feed, after the position in the argument `after`. */
+  protected $follow<T>(
+    path: string,
+    content: { after?: unknown },
+    returns: string | undefined,
+    options: QuorateFeedOptions = {},
+  ): AsyncGenerator<T, void, void> {
+    checkOptions(options, FEED_OPTIONS);
+    const { after: start, ...others } = content;
+    const query: QuorateFeedQuery<T> = {
+      ask: (after, limits) => this.ask(path, { ...others, after }, returns, limits),
+      live: (after, limits) => this.$live(path, { ...others, after }, returns, limits),
+    };
+    return followFeed(query, start, options);
   }
 
   /** Returns a client for one partition, with the connections of this client. */

@@ -5,6 +5,7 @@
 
 import type { QuorateClientOptions, QuorateLiveOptions, QuorateStreamOptions } from "./client.ts";
 import type { LinkOptions } from "./client-call.ts";
+import type { QuorateFeedOptions } from "./feeds.ts";
 import type { QuorateStoreOptions } from "./store-owner.ts";
 import type { QuorateWorkOptions } from "./work.ts";
 
@@ -69,6 +70,11 @@ const LIVE_OPTIONS: OptionTypes<QuorateLiveOptions> = {
   onConnection: "a function",
   timeout: "a number",
 };
+const FEED_OPTIONS: OptionTypes<QuorateFeedOptions> = {
+  signal: "an AbortSignal",
+  onConnection: "a function",
+  timeout: "a number",
+};
 const WORK_OPTIONS: OptionTypes<QuorateWorkOptions> = {
   concurrency: "a number",
   timeLimit: "a number",
@@ -120,6 +126,7 @@ export {
   checkObject,
   checkOptions,
   checkType,
+  FEED_OPTIONS,
   LIVE_OPTIONS,
   STORE_OPTIONS,
   STREAM_OPTIONS,
