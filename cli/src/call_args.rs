@@ -1,4 +1,4 @@
-//! The arguments that `call`, `query` and `stream` share: a payload, and perhaps a session.
+//! The arguments that `call`, `query`, `follow` and `stream` share: a payload, and perhaps a session.
 //!
 //! This file also turns the payload into a call, chooses the partition for it, and sends it.
 

@@ -11,7 +11,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use crate::call_args::CallArgs;
 use crate::cluster_choice::Sources;
 use crate::commands::{
-    access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
+    access, backup, call, cluster, completion, config, console, data, dev, doctor, explain, follow,
     generate, identity, limits, man_pages, mirror, module, new, pair, probe, query, relay, repair,
     replay, serve, service, session, snapshot, stream, version, work,
 };
@@ -62,6 +62,9 @@ pub(crate) enum Command {
     /// Send a query to the module, which changes nothing
     #[command(after_help = query::HELP)]
     Query(query::QueryArgs),
+    /// Print the events of a feed, until Ctrl-C
+    #[command(after_help = follow::HELP)]
+    Follow(follow::FollowArgs),
     /// Write a typed client of the module in TypeScript or Python
     #[command(after_help = generate::HELP)]
     Generate(generate::GenerateArgs),

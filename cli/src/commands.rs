@@ -12,6 +12,7 @@ pub(crate) mod data;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod explain;
+pub(crate) mod follow;
 pub(crate) mod generate;
 pub(crate) mod identity;
 pub(crate) mod limits;

@@ -85,6 +85,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Call(args) => online(call::run(args, options), options),
         Command::Query(args) => online(query::run(args, options), options),
         Command::Generate(args) => online(generate::run(args, options), options),
+        Command::Follow(args) => online(follow::run(args, options), options),
         Command::Stream(args) => online(stream::run(args, options), options),
         Command::Work(args) => online(work::run(args, options), options),
         Command::Session(command) => session::run(command, options),

@@ -12,7 +12,7 @@ struct Group {
 /// Each visible command is in exactly one group. A test checks this.
 const GROUPS: [Group; 7] = [
     Group { title: "Develop", commands: &["new", "dev", "module", "generate", "replay"] },
-    Group { title: "Call", commands: &["call", "query", "stream", "work", "session"] },
+    Group { title: "Call", commands: &["call", "query", "follow", "stream", "work", "session"] },
     Group {
         title: "Run",
         commands: &["serve", "config", "identity", "cluster", "access", "limits", "probe"],

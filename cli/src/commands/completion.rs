@@ -62,7 +62,7 @@ pub(crate) fn run(args: &CompletionArgs) -> Result {
 pub(crate) fn answer_shell() {
     let cli = || {
         let mut cli = Cli::command();
-        for name in ["call", "query", "stream"] {
+        for name in ["call", "query", "follow", "stream"] {
             let complete = |words: clap::Arg| words.add(ArgValueCompleter::new(words_of_module));
             cli = cli.mut_subcommand(name, |command| command.mut_arg("arguments", complete));
         }
@@ -77,7 +77,7 @@ fn hide_options(command: clap::Command) -> clap::Command {
     command.mut_args(|argument| argument.hide(true)).mut_subcommands(hide_options)
 }
 
-/// Returns the next words of `quorate call`, `query` or `stream`, which depend on the module. Returns
+/// Returns the next words of `quorate call`, `query`, `follow` or `stream`, which depend on the module. Returns
 /// nothing if the cluster does not answer.
 fn words_of_module(current: &OsStr) -> Vec<CompletionCandidate> {
     let line = std::env::args_os().skip_while(|word| word != "--").skip(1);
@@ -102,6 +102,7 @@ fn ask_cluster(
         Command::Call(args) => (CallKind::Command, &args.call.payload),
         Command::Stream(args) => (CallKind::Command, &args.payload),
         Command::Query(args) => (CallKind::Query, &args.call.payload),
+        Command::Follow(args) => (CallKind::Query, &args.call.payload),
         _ => return None,
     };
     let options = GlobalArgs { timeout: ANSWER_TIME_MAX, ..options };

@@ -192,6 +192,7 @@ fn closed_port_is_reported_as_unreachable() {
     for command in [
         &["call", "{}"][..],
         &["query", "{}"],
+        &["follow", "{}"],
         &["stream", "{}"],
         &["query", "{}", "--stale"],
         &["session", "list"],

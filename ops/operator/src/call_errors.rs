@@ -6,7 +6,7 @@ use quorate_client::{
 use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
-use quorate_layout::codes::NO_SESSION;
+use quorate_layout::codes::{FEED_OTHER_HISTORY, FEED_TRIMMED, NO_SESSION};
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::RejectReason;
 use serde::Deserialize;
@@ -155,8 +155,14 @@ pub(crate) async fn application_error(
         Ok(json) => serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()),
         Err(_) => named.and_then(|named| named.message).unwrap_or_else(|| text_or_hex(payload)),
     };
-    let text = format!("the module returned error {code}: {message}{details}");
-    CliError::refused(Slug::ApplicationError, text).hint("the call changed nothing")
+    match code {
+        FEED_TRIMMED => CliError::refused(Slug::FeedTrimmed, message),
+        FEED_OTHER_HISTORY => CliError::refused(Slug::FeedOtherHistory, message),
+        _ => {
+            let text = format!("the module returned error {code}: {message}{details}");
+            CliError::refused(Slug::ApplicationError, text).hint("the call changed nothing")
+        }
+    }
 }
 
 /// `entry` is the log index of a command. A query has none.

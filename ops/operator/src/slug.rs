@@ -47,6 +47,8 @@ slugs! {
     CorrectionRefused = "correction-refused",
     DirectoryNotEmpty = "directory-not-empty",
     DoctorFailed = "doctor-failed",
+    FeedOtherHistory = "feed-other-history",
+    FeedTrimmed = "feed-trimmed",
     FunctionPaused = "function-paused",
     HashIncomplete = "hash-incomplete",
     HostError = "host-error",
