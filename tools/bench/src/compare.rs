@@ -6,7 +6,8 @@
 //!
 //! Two parts move money between accounts. `transfers` compares Quorate with etcd and ZooKeeper, from Rust. `bank` also
 //! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js. The part `wholesale` compares
-//! a whole application with PostgreSQL, and `tasks` compares reading, timers, bulk work and operations.
+//! a whole application with PostgreSQL, and `tasks` compares reading, timers, bulk work and operations. `feed`
+//! compares a consumer of events with one of NATS JetStream.
 //!
 //! A [`Driver`] makes the load, either in this process or in a child process. A [`Row`] is the result of one system
 //! under one load. [`Measurements`] has methods that run the parts and collect their rows. They skip a part that was
@@ -31,6 +32,7 @@ mod bank;
 pub(crate) mod chart;
 mod delays;
 mod etcd;
+mod feed;
 mod launch;
 mod ledger;
 mod measurements;
@@ -109,6 +111,9 @@ pub(crate) struct Arguments {
     /// Shape of the table in the part `tasks`
     #[arg(long, value_enum, default_value = "plain")]
     shape: Shape,
+    /// Events that the consumer of the part `feed` must catch up with
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9_000_000), default_value_t = 1_000_000)]
+    events: u64,
     /// Sizes of the pool of connections to PostgreSQL. The fastest for each load counts.
     #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "2,4,8,16,32,64")]
     pools: Vec<usize>,
@@ -217,6 +222,7 @@ impl SystemName {
         let is_write_or_read = matches!(part, Part::Writes | Part::Reads);
         match self {
             Self::Quorate | Self::Baseline => true,
+            _ if part == Part::Feed => self == Self::Nats,
             Self::TypeScript | Self::BaselineTypeScript => {
                 is_write_or_read || part.is_application()
             }
@@ -248,14 +254,19 @@ enum Part {
     Bank,
     Wholesale,
     Tasks,
+    Feed,
     Sessions,
     Failover,
 }
 
 impl Part {
-    /// Returns true for a part that PostgreSQL has too. Such a part gets servers of its own.
+    /// Returns true for a part that PostgreSQL has too.
     fn is_application(self) -> bool {
         matches!(self, Self::Bank | Self::Wholesale | Self::Tasks)
+    }
+
+    fn has_own_servers(self) -> bool {
+        self.is_application() || self == Self::Feed
     }
 }
 
@@ -355,7 +366,7 @@ async fn measure(
         settings.relay = Some(delays::relay);
     }
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| !part.is_application() && system.has(*part)) {
+    if arguments.parts.iter().any(|part| !part.has_own_servers() && system.has(*part)) {
         rows.extend(Box::pin(measure_store(system, settings.clone(), arguments)).await?);
     }
     if arguments.parts.contains(&Part::Bank) {
@@ -366,13 +377,16 @@ async fn measure(
             Box::pin(wholesale::measure(system, settings.clone(), arguments, earlier)).await?,
         );
     }
+    if arguments.parts.contains(&Part::Feed) && system.has(Part::Feed) {
+        rows.push(Box::pin(feed::measure(system, settings.clone(), arguments)).await?);
+    }
     if arguments.parts.contains(&Part::Tasks) {
         rows.extend(Box::pin(tasks::measure(system, settings, arguments)).await?);
     }
     Ok(rows)
 }
 
-/// Starts a system, and measures its parts other than applications. The failover comes last, because it kills a server.
+/// Starts a system, and measures the parts that share their servers. The failover comes last, because it kills a server.
 async fn measure_store(
     system: SystemName,
     settings: Settings,
@@ -421,7 +435,7 @@ async fn measure_store(
 /// After the writes and after the transfers, `equal_hash` checks that all nodes have the same data.
 async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| *part != Part::Transfers && !part.is_application()) {
+    if arguments.parts.iter().any(|part| *part != Part::Transfers && !part.has_own_servers()) {
         let mut cluster = Cluster::start_with(settings.clone()).await?;
         let leader = cluster.leader_address().await?;
         let driver = Driver::Here(loops::start::<Client>);

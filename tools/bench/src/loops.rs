@@ -66,6 +66,8 @@ pub(crate) enum Work {
     Transfers,
     /// The calls of `clients/orders.ts`.
     Wholesale,
+    /// The measurement of `feeds.rs`. It has no loops, and prints its result as JSON.
+    Feed,
 }
 
 /// Describes one load.
@@ -76,7 +78,7 @@ pub(crate) struct Job {
     pub(crate) work: Work,
     /// Number of loops.
     pub(crate) in_flight: usize,
-    /// Number of keys, accounts or warehouses.
+    /// Number of keys, accounts, warehouses or events.
     pub(crate) size: u64,
 }
 

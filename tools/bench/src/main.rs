@@ -11,6 +11,7 @@ mod cost;
 mod disk;
 mod driver;
 mod encryption;
+mod feeds;
 mod growth;
 mod http;
 mod library;

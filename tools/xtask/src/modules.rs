@@ -19,8 +19,18 @@ use sha2::{Digest, Sha256};
 use crate::{comments, module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
-const MODULES: [&str; 8] =
-    ["counter", "hotel", "hotel-2", "kv", "probe", "shards", "shards-2", "work-queue"];
+const MODULES: [&str; 10] = [
+    "counter",
+    "hotel",
+    "hotel-2",
+    "kv",
+    "probe",
+    "shards",
+    "shards-2",
+    "ticker",
+    "ticker-2",
+    "work-queue",
+];
 
 /// File in `modules/prebuilt` with a digest of the sources that were built or compared last.
 const SOURCES: &str = "SOURCES";
@@ -183,7 +193,7 @@ pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<
 fn sources_dir(module: &str) -> PathBuf {
     let parent = match module {
         "probe" => "modules",
-        "hotel" | "hotel-2" | "shards" | "shards-2" => "modules/examples",
+        "hotel" | "hotel-2" | "shards" | "shards-2" | "ticker" | "ticker-2" => "modules/examples",
         _ => "modules/built-in",
     };
     workspace::root().join(parent).join(module)

@@ -4,9 +4,12 @@
 //! loops with the benchmark. `../../src/load_program.rs` describes its arguments and reports.
 
 mod etcd;
+#[path = "../../src/feeds.rs"]
+mod feeds;
 #[path = "../../src/loops.rs"]
 mod loops;
 mod nats;
+mod nats_feed;
 #[path = "../../src/requests.rs"]
 mod requests;
 #[path = "../../src/transfers.rs"]
@@ -30,7 +33,7 @@ struct Arguments {
     work: Work,
     // The number of loops that call at the same time.
     in_flight: usize,
-    // The number of keys or accounts.
+    // The number of keys, accounts or events.
     size: u64,
 }
 
@@ -45,6 +48,12 @@ enum System {
 async fn main() -> Result<()> {
     let Arguments { system, address, work, in_flight, size } = Arguments::parse();
     let start = match (system, work) {
+        (System::Nats, Work::Feed) => {
+            let result =
+                feeds::measure(nats_feed::NatsProducer::create(&address).await?, size).await?;
+            println!("{}", serde_json::to_string(&result)?);
+            return Ok(());
+        }
         (System::Etcd, Work::Transfers) => transfers::start::<etcd::Etcd>,
         (System::Etcd, _) => loops::start::<etcd::Etcd>,
         (System::Zookeeper, Work::Transfers) => transfers::start::<zookeeper::ZooKeeper>,

@@ -10,7 +10,7 @@ use super::SystemName::{
     Quorate, Restate, TypeScript, ZooKeeper,
 };
 use super::results::{Filter, Medians, Table, round};
-use super::{tasks, wholesale};
+use super::{feed, tasks, wholesale};
 use crate::name;
 
 /// The other systems, each through its client in Rust.
@@ -107,7 +107,7 @@ pub(super) fn print(medians: &Medians) {
 }
 
 /// Returns the heading and the lines of each section of the summary.
-fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 10] {
+fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 11] {
     let against = |system, others: &[SystemName]| -> Vec<Line> {
         let figures = Figure::all(medians).into_iter();
         figures.filter_map(|figure| figure.against(medians, system, others)).collect()
@@ -130,6 +130,7 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 10] {
             wholesale::ratios(medians),
         ),
         ("tasks, where above 1 is better", tasks::ratios(medians)),
+        ("a feed against JetStream", feed::ratios(medians)),
         ("HTTP against Restate", against(Http, &[Restate])),
         ("against the baseline", [Quorate, TypeScript, Python, Http].map(baseline).concat()),
         ("costs of writes with 256 in flight", costs(medians)),

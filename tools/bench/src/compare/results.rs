@@ -26,6 +26,7 @@ pub(super) enum Table {
     WholesaleDisk,
     #[value(skip)]
     Task(Task),
+    Feed,
     Sessions,
     Failover,
     Idle,
