@@ -14,6 +14,7 @@ mod deploys;
 mod dry_runs;
 mod elections;
 mod failures;
+mod feeds;
 mod forks;
 mod forming;
 mod genesis;

@@ -107,8 +107,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
         self.lines().await?.map(|text| Event::parse(&text)).transpose()
     }
 
-    /// Returns the lines before the next empty one.
-    async fn lines(&mut self) -> Result<Option<String>> {
+    /// Returns the lines up to the next empty one, or `None` at the end of the stream.
+    ///
+    /// # Errors
+    /// Returns an error if the stream is silent until the deadline.
+    pub async fn lines(&mut self) -> Result<Option<String>> {
         let mut text = String::new();
         while !text.ends_with("\n\n") && !text.ends_with("\r\n\r\n") {
             if tokio::time::timeout(DEADLINE, self.reader.read_line(&mut text)).await?? == 0 {

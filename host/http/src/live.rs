@@ -4,13 +4,15 @@
 //! The gateway runs the queries ([`quorate_gateway::live_queries`]). This file opens a stream. It first takes
 //! *permits*, which count the stream and its queries against the limits of the node and of the user. Then it waits
 //! until this node is up to date, and subscribes. `live/queries.rs` reads and encodes the queries of the request, and
-//! `live/stream.rs` turns their answers into events.
+//! `live/stream.rs` turns their answers into events. `live/feed.rs` builds the stream of a feed on top of this.
 
+pub(crate) mod feed;
 mod queries;
 mod stream;
 
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use quorate_gateway::live_queries::{Reservation, Share};
@@ -38,6 +40,10 @@ struct LivePermits {
 
 /// Serves a request for `/v1/live`. The body of the response is the stream.
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+    Ok(event_response(open_stream(api, request).await?.into_body()))
+}
+
+async fn open_stream(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<LiveStream, Problem> {
     let ApiRequest { sender, name, params, body, .. } = *request;
     sender.require(|caller| caller.may_query)?;
     // Fail at once if the node is still starting.
@@ -68,12 +74,15 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     if is_query_in_path && let Some(refusal) = subscribed.refusals.first() {
         return Err(refusal.problem.clone());
     }
-    let stream = LiveStream::new(api, request, share, queries, subscribed, permits, memory);
+    Ok(LiveStream::new(api, request, share, queries, subscribed, permits, memory))
+}
+
+fn event_response(events: Body) -> Response {
     let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
-    let mut response = (content_type, UNBUFFERED, stream.into_body()).into_response();
+    let mut response = (content_type, UNBUFFERED, events).into_response();
     // The server then writes the stream without hyper, whose buffers would be most of the memory of an idle stream.
     response.extensions_mut().insert(Detached);
-    Ok(response)
+    response
 }
 
 /// Fails if the partition that the request expects (its *place*) has been split, or if this cluster is a new partition

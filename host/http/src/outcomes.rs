@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::user;
+use quorate_layout::codes::{FEED_OTHER_HISTORY, FEED_TRIMMED};
 use quorate_protocol::v2::Outcome;
 
 use crate::cluster::Cluster;
@@ -123,8 +124,12 @@ async fn application_error(cluster: &Cluster, code: u32, payload: Vec<u8>) -> Pr
     let problem = if code == user::FORBIDDEN {
         Problem::forbidden(detail)
     } else {
-        let title = "the module refused this";
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "application-error", title, detail)
+        let slug = match code {
+            FEED_TRIMMED => "feed-trimmed",
+            FEED_OTHER_HISTORY => "feed-other-history",
+            _ => "application-error",
+        };
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, slug, "the module refused this", detail)
     };
     problem.module_error(code, &text)
 }

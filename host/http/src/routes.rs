@@ -54,6 +54,8 @@ pub(crate) enum Route {
     Calls,
     /// Live queries: their answers as server-sent events, whenever they change.
     Live,
+    /// The events of a feed, as server-sent events.
+    Feed,
     /// Opens a session, and streams the requests that the module sends to it.
     Stream,
     /// Acknowledges such requests.
@@ -77,6 +79,7 @@ impl Route {
             "query" => Some(Self::Query),
             "calls" => Some(Self::Calls),
             "live" => Some(Self::Live),
+            "feed" => Some(Self::Feed),
             "stream" => Some(Self::Stream),
             "ack" => Some(Self::Ack),
             "close" => Some(Self::Close),
@@ -88,12 +91,12 @@ impl Route {
 
     /// Returns true if the path may end with the name of a command or query.
     fn takes_name(self) -> bool {
-        matches!(self, Self::Call | Self::Query | Self::Live | Self::Stream)
+        matches!(self, Self::Call | Self::Query | Self::Live | Self::Feed | Self::Stream)
     }
 
     fn is_open_to_users(self) -> bool {
         match self {
-            Self::Call | Self::Query | Self::Calls | Self::Live => true,
+            Self::Call | Self::Query | Self::Calls | Self::Live | Self::Feed => true,
             Self::Stream
             | Self::Ack
             | Self::Close
@@ -104,17 +107,24 @@ impl Route {
     }
 
     fn is_open_to_visitors(self) -> bool {
-        matches!(self, Self::Query | Self::Calls | Self::Live)
+        matches!(self, Self::Query | Self::Calls | Self::Live | Self::Feed)
     }
 
     /// Returns true if the response depends on the module's data, of which a partition has only a part.
     fn uses_data(self) -> bool {
-        matches!(self, Self::Call | Self::Query | Self::Calls | Self::Live | Self::Stream)
+        matches!(
+            self,
+            Self::Call | Self::Query | Self::Calls | Self::Live | Self::Feed | Self::Stream
+        )
     }
 
     /// Returns the value of the header `Allow`.
     fn methods(self) -> &'static str {
-        if matches!(self, Self::Schema | Self::OpenApi) { "GET,HEAD" } else { "POST" }
+        match self {
+            Self::Schema | Self::OpenApi => "GET,HEAD",
+            Self::Feed => "GET,POST",
+            _ => "POST",
+        }
     }
 
     fn accepts(self, method: &Method) -> bool {
@@ -129,6 +139,7 @@ pub(crate) fn metrics_label(route: Option<Route>) -> &'static str {
         Some(Route::Query) => "query",
         Some(Route::Calls) => "calls",
         Some(Route::Live) => "live",
+        Some(Route::Feed) => "feed",
         Some(Route::Stream) => "stream",
         Some(Route::Ack) => "ack",
         Some(Route::Close) => "close",
@@ -201,7 +212,7 @@ pub(crate) async fn dispatch(
     };
     // If the cluster has lost its majority, these routes would wait for a leader in vain. Commands and queries need no
     // such check, because they notice it after their first attempt.
-    if matches!(route, Route::Live | Route::Stream | Route::Close)
+    if matches!(route, Route::Live | Route::Feed | Route::Stream | Route::Close)
         && let Some(reason) = api.started()?.cluster.lost_majority()
     {
         return Err(api.gave_up(&reason));
@@ -220,6 +231,7 @@ pub(crate) async fn dispatch(
         Route::Query => single_call::run(api, request.to_query(), &room, permits).await,
         Route::Calls => Box::pin(batch::run(api, request, room, permits)).await,
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
+        Route::Feed => Box::pin(live::feed::open(Arc::clone(api), request, room.reader)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request, room.reader)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
         Route::Close => Ok(Box::pin(streams::close(api, request)).await?.into_response()),
@@ -244,14 +256,14 @@ fn check_access(sender: &Sender, route: Route, headers: &HeaderMap) -> Result<()
 }
 
 fn no_such_path() -> Problem {
-    let paths = "the paths are /v1/call, /v1/query, /v1/calls, /v1/live, /v1/stream, /v1/ack, \
-                 /v1/close, /v1/deadline, /v1/schema and /openapi.json";
+    let paths = "the paths are /v1/call, /v1/query, /v1/calls, /v1/live, /v1/feed, /v1/stream, \
+                 /v1/ack, /v1/close, /v1/deadline, /v1/schema and /openapi.json";
     Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
 }
 
 fn method_not_allowed(route: Route) -> Response {
     let title = "the path does not accept this method";
-    let detail = "use POST, or GET for /v1/schema and /openapi.json";
+    let detail = "use POST, or GET for /v1/feed, /v1/schema and /openapi.json";
     let problem = Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", title, detail);
     ([(header::ALLOW, route.methods())], problem).into_response()
 }

@@ -62,7 +62,7 @@ impl Trace {
         let Some(path) = ApiPath::parse(path) else { return };
         let kind = match path.route {
             Route::Call | Route::Calls => FunctionKind::Command,
-            Route::Query | Route::Live => FunctionKind::Query,
+            Route::Query | Route::Live | Route::Feed => FunctionKind::Query,
             _ => return,
         };
         let name = path.decoded_name().ok().flatten().unwrap_or_default();

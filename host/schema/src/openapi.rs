@@ -18,8 +18,8 @@ use crate::{NamedError, Operation, Schema, items, path_segment, types};
 const TEMPLATE: &str = include_str!("openapi.json");
 /// The media type of a *problem*: an error in the format of RFC 9457.
 const PROBLEM: &str = "application/problem+json";
-const FEED_EVENTS: &str = "The events of the feed, with the position as `id`, and the event as JSON in `data`. Events \
-    of the types `problem` and `end` have a problem instead. When the response ends, send the request again with the \
+const FEED_EVENTS: &str = "The events of the feed, with the position as `id`, and the event as JSON in `data`. An \
+    event of the type `end` has a problem instead. When the response ends, send the request again with the \
     last `id`, to any node.";
 
 // JSON pointers from a path item to the schemas of its request and its response. `~1` stands for `/`.

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 /// The argument of a feed query that has the consumer's position.
@@ -39,15 +40,22 @@ pub struct RawEvent<'a> {
 /// Returns a feed query with `position` as its argument [`AFTER`]. Returns `None` unless `query` is `"name"` or
 /// `{"name":{...}}`.
 pub fn query_after(query: &[u8], position: &str) -> Option<String> {
-    type Arguments<'a> = BTreeMap<String, &'a RawValue>;
-
-    let position = to_raw_value(position).ok()?;
-    let mut call: BTreeMap<String, Option<Arguments<'_>>> = match serde_json::from_slice(query) {
-        Ok(name) => BTreeMap::from([(name, None)]),
-        Err(_) => serde_json::from_slice(query).ok()?,
+    let (name, arguments) = match serde_json::from_slice::<String>(query) {
+        Ok(name) => (name, RawValue::NULL),
+        Err(_) => serde_json::from_slice::<BTreeMap<String, &RawValue>>(query).ok()?.pop_first()?,
     };
-    call.values_mut().next()?.get_or_insert_default().insert(AFTER.to_owned(), &position);
-    serde_json::to_string(&call).ok()
+    let arguments = arguments_after(arguments.get().as_bytes(), position)?;
+    Some(format!("{{{}:{arguments}}}", Value::String(name)))
+}
+
+/// As [`query_after`], for only the arguments of a query: an object, `null`, or no bytes.
+pub fn arguments_after(arguments: &[u8], position: &str) -> Option<String> {
+    let position = to_raw_value(position).ok()?;
+    let given: Option<BTreeMap<String, &RawValue>> =
+        if arguments.is_empty() { None } else { serde_json::from_slice(arguments).ok()? };
+    let mut fields = given.unwrap_or_default();
+    fields.insert(AFTER.to_owned(), &position);
+    serde_json::to_string(&fields).ok()
 }
 
 #[cfg(test)]

@@ -134,18 +134,27 @@ impl LiveStream {
             let mut stream = stream?;
             let (event, rest) = match stream.next().await {
                 Ok(event) => (event, Some(stream)),
-                Err(problem) => {
-                    let only_query =
-                        if let [query] = &stream.queries[..] { Some(query) } else { None };
-                    stream.log_failure(only_query, problem.slug());
-                    let problem = problem.in_request(&stream.request);
-                    let end = format!("event: end\ndata: {}\n\n", stream.json_of(problem));
-                    (vec![end.into()], None)
-                }
+                Err(problem) => (vec![stream.end_event(problem)], None),
             };
             Some((event, rest))
         });
         Body::from_stream(events.flat_map(futures::stream::iter).map(Ok::<_, Infallible>))
+    }
+
+    /// Returns the last event of a stream that ends for this reason.
+    pub(super) fn end_event(&self, problem: Problem) -> Bytes {
+        if !problem.is_answer_of_module() {
+            let only_query = if let [query] = &self.queries[..] { Some(query) } else { None };
+            self.log_failure(only_query, problem.slug());
+        }
+        format!("event: end\ndata: {}\n\n", self.json_of(problem.in_request(&self.request))).into()
+    }
+
+    /// Waits for a new result of the first query, and discards its event. Returns false if a keep-alive is due first.
+    pub(super) async fn wait_for_change(&mut self) -> Result<bool, Problem> {
+        let hash_before = self.queries[0].sent_hash;
+        self.next().await?;
+        Ok(self.queries[0].sent_hash != hash_before)
     }
 
     /// Returns the pieces of the next event or keep-alive. Fails if the stream must end.
@@ -188,7 +197,7 @@ impl LiveStream {
     }
 
     /// Fails if the reader must get no more answers. Otherwise returns the time at which to check again.
-    fn check_may_continue(&mut self) -> Result<Instant, Problem> {
+    pub(super) fn check_may_continue(&mut self) -> Result<Instant, Problem> {
         let api = &self.api;
         let cluster = &api.started()?.cluster;
         check_splits(cluster, self.place)?;
