@@ -6,6 +6,7 @@
 
 mod connections;
 mod faults;
+mod feeds;
 mod live;
 mod nginx;
 mod partitions;

@@ -25,7 +25,7 @@ use crate::memory::{Host, Network};
 use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::trace::{Party, Trace};
 pub use caller::Caller;
-use connection::Request;
+pub use connection::Request;
 pub use joining::AppliedCommands;
 pub use subscriber::Subscriber;
 pub use watcher::Watcher;

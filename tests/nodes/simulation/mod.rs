@@ -58,6 +58,7 @@ mod cluster;
 mod coverage;
 mod deployments;
 mod faults;
+mod feeds;
 mod history;
 mod http;
 mod invariants;

@@ -106,12 +106,16 @@ impl Project {
         );
     }
 
+    pub(super) fn check_python(&self, file: &str) {
+        let mypy = ["-m", "mypy", "--strict", file];
+        succeed(self.python.command().args(mypy).current_dir(&self.directory));
+    }
+
     /// Checks `NAME.ts` and `NAME.py`, and runs both.
     pub(super) fn check_and_run(&self, name: &str, arguments: &[String]) {
         let python = format!("{name}.py");
         self.compile(&format!("{name}.ts"));
-        let mypy = ["-m", "mypy", "--strict", &python];
-        succeed(self.python.command().args(mypy).current_dir(&self.directory));
+        self.check_python(&python);
         succeed(self.command(&format!("{name}.js")).args(arguments));
         succeed(self.command(&python).args(arguments));
     }
