@@ -75,7 +75,8 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 ///
-/// A split leaves all events in the old partition, and the new partition begins with an empty feed.
+/// A split leaves all events in the old partition, and the new partition begins with an empty feed. Each consumer then
+/// gets [`Error::FEED_OTHER_HISTORY`], with the position at which it can continue in the old partition.
 pub struct Feed<E: 'static> {
     events: Table<(u64, Timestamp), E>,
     retention: Retention,
@@ -235,7 +236,7 @@ impl<E: Serialize + DeserializeOwned> Feed<E> {
         let start = log.start(after)?;
         let bounds = following(start, log.name.prefix());
         let mut events = Cursor::new(cx.store(), bounds, Parts::KeysAndValues);
-        self.page(start, || {
+        self.page(log, start, || {
             let Some((key, event)) = events.next()? else { return Ok(None) };
             Ok(Some((log.position_in(&key)?, event)))
         })
@@ -256,11 +257,11 @@ impl<E: Serialize + DeserializeOwned> Feed<E> {
         let prefix = log.entries_of(key.to_string().as_bytes());
         let start = log.start_of_key(&prefix, after)?;
         let mut entries = Cursor::new(cx.store(), following(start, prefix), Parts::Keys);
-        self.page(start, || {
+        self.page(log, start, || {
             let Some((entry, _)) = entries.next()? else { return Ok(None) };
             let position = log.position_in(&entry)?;
             let event = cx.store().get(&log.event_key(position))?;
-            Ok(Some((position, event.ok_or_else(|| log.trimmed(start))?)))
+            Ok(Some((position, event.ok_or_else(|| log.trimmed())?)))
         })
     }
 
@@ -269,10 +270,12 @@ impl<E: Serialize + DeserializeOwned> Feed<E> {
     /// Each event is decoded, because an earlier module may have stored it without a new field, or with a dropped one.
     fn page(
         &self,
+        log: FeedLog<'_>,
         start: Position,
         mut next_event: impl FnMut() -> Result<Option<(Position, Vec<u8>)>>,
     ) -> Result<FeedPage<E>> {
         let rows = &self.events.entries;
+        let partitions = log.partitions()?;
         let mut events = Vec::new();
         let mut last = start;
         let mut bytes = 0;
@@ -281,10 +284,10 @@ impl<E: Serialize + DeserializeOwned> Feed<E> {
         {
             bytes += ENVELOPE_BYTES + stored.len();
             let event = rows.versions.decode_owned::<E, Json>(rows.name(), stored)?;
-            events.push(FeedEvent { position: position.to_text(), event });
+            events.push(FeedEvent { position: position.to_text(partitions), event });
             last = position;
         }
-        Ok(FeedPage { events, next: last.to_text() })
+        Ok(FeedPage { events, next: last.to_text(partitions) })
     }
 
     /// Converts the events that another version of the module stored as type `W`. They keep their positions.

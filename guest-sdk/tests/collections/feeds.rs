@@ -220,7 +220,7 @@ fn position_that_a_restore_has_lost_is_refused_even_if_its_number_returns() {
 }
 
 #[test]
-fn split_keeps_the_consumers_of_staying_keys_and_stops_the_others() {
+fn split_stops_every_consumer_and_says_where_to_continue() {
     // Of two partitions, the first has alice, and the second carol.
     let mut services = Services::new(1);
     let mut board = services.add("board", 1, Sim::native::<Board>);
@@ -231,8 +231,14 @@ fn split_keeps_the_consumers_of_staying_keys_and_stops_the_others() {
     services.partition(&board, 1).post("alice", 2, 2).unwrap();
     services.partition(&board, 2).post("carol", 3, 4).unwrap();
 
-    assert_eq!(events(services.of(&board).of_key("alice", first.clone())), [2]);
-    for after in [origin, first] {
+    // Without the error, this consumer would never learn of carol's new events.
+    let stopped = services.partition(&board, 1).all(first.clone());
+    let continued = first.as_ref().map(|first| format!("{first}-2"));
+    assert!(format!("{stopped:?}").contains(continued.as_ref().unwrap()), "{stopped:?}");
+    assert_eq!(code(stopped), Error::FEED_OTHER_HISTORY);
+    assert_eq!(events(services.partition(&board, 1).all(continued.clone())), [2]);
+    assert_eq!(events(services.of(&board).of_key("alice", continued.clone())), [2]);
+    for after in [origin, first, continued] {
         assert_eq!(code(services.of(&board).of_key("carol", after)), Error::FEED_OTHER_HISTORY);
     }
     assert_eq!(events(services.of(&board).of_key("carol", None)), [3, 4]);

@@ -109,7 +109,7 @@ test("positions outlast an upgrade and a rename, and a shorter retention applies
   assert.equal((await upgraded.data()).filter(([key]) => key.startsWith("posts\0")).length, 1);
 });
 
-test("a split keeps the consumers of staying keys, and stops the others", async () => {
+test("a split stops every consumer, and says where to continue", async () => {
   // Of two partitions, the first has alice, and the second carol.
   const services = new Services(1);
   const service = await services.add("board", board, MODULE);
@@ -121,8 +121,10 @@ test("a split keeps the consumers of staying keys, and stops the others", async 
   await services.split(service);
   await service.partition(1).call.post({ feed, keys: ["alice"], first: 2, last: 2 });
   await service.partition(2).call.post({ feed, keys: ["carol"], first: 3, last: 4 });
-  assert.deepEqual(await events(of("alice", first)), [2]);
-  for (const after of [origin, first]) await assert.rejects(of("carol", after), OTHER_HISTORY);
+  const continued = `${first}-2`;
+  await assert.rejects(of("alice", first), new RegExp(continued));
+  assert.deepEqual(await events(of("alice", continued)), [2]);
+  for (const after of [origin, first, continued]) await assert.rejects(of("carol", after), OTHER_HISTORY);
   assert.deepEqual(await events(of("carol")), [3, 4]);
 });
 

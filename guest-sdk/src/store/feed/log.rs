@@ -4,7 +4,10 @@
 //! or a split, other events get the same numbers, but at other times. So a position exists in only one *history*.
 //!
 //! The *origin* is the position before the first event. It has the number 0, and the number of the partition as its
-//! time. So the consumer of a key that a split has moved cannot mistake the new partition's feed for the old one.
+//! time.
+//!
+//! Consumers get a position as `NUMBER-TIME`, or as `NUMBER-TIME-PARTITIONS` if the service has several partitions. So a
+//! split stops every consumer, which would otherwise miss the events that now go to the new partition.
 //!
 //! In these keys, `0` is a zero byte, `RECORDS` is `quorate.feeds 0 FEED 0`, and a position is two big-endian `u64`:
 //!
@@ -67,17 +70,16 @@ impl Position {
         Self { number: (both >> 64) as u64, time: both as u64 }
     }
 
-    fn parse(text: &str) -> Option<Self> {
-        let (number, time) = text.split_once('-')?;
-        Some(Self { number: number.parse().ok()?, time: time.parse().ok()? })
-    }
-
-    /// Returns the form for consumers, `NUMBER-TIME`. `format!` would cost more fuel than decoding a small event.
-    pub(super) fn to_text(self) -> String {
+    /// Returns the form for consumers. `format!` would cost more fuel than decoding a small event.
+    pub(super) fn to_text(self, partitions: u32) -> String {
         let mut text = String::with_capacity(32);
         text.push_str(self.number.format_into(&mut NumBuffer::new()));
         text.push('-');
         text.push_str(self.time.format_into(&mut NumBuffer::new()));
+        if partitions > 1 {
+            text.push('-');
+            text.push_str(partitions.format_into(&mut NumBuffer::new()));
+        }
         text
     }
 
@@ -106,17 +108,18 @@ enum Start {
     After(Position),
 }
 
-impl Start {
-    /// An empty string is refused. It may come from a damaged file, and would silently repeat all events.
-    fn parse(after: Option<&str>) -> Result<Self> {
-        match after {
-            None => Ok(Self::Oldest),
-            Some(NOW) => Ok(Self::Now),
-            Some(text) => Position::parse(text).map(Self::After).ok_or_else(|| {
-                let expected = Malformed::new("expected the position of an event, or `now`");
-                Error::malformed_payload("position", &expected)
-            }),
-        }
+/// A position as a consumer names it.
+struct NamedPosition {
+    position: Position,
+    partitions: u32,
+}
+
+impl NamedPosition {
+    fn parse(text: &str) -> Option<Self> {
+        let (number, rest) = text.split_once('-')?;
+        let (time, partitions) = rest.split_once('-').unwrap_or((rest, "1"));
+        let position = Position { number: number.parse().ok()?, time: time.parse().ok()? };
+        Some(Self { position, partitions: partitions.parse().ok()? })
     }
 }
 
@@ -134,6 +137,28 @@ impl FeedLog<'_> {
     fn origin(self) -> Result<Position> {
         let partition = place::stored(self.cx)?.map_or(1, |place| place.partition);
         Ok(Position { number: 0, time: partition.into() })
+    }
+
+    pub(super) fn partitions(self) -> Result<u32> {
+        Ok(place::stored(self.cx)?.map_or(1, |place| place.count))
+    }
+
+    /// An empty string is refused. It may come from a damaged file, and would silently repeat all events.
+    fn parse_start(self, after: Option<&str>) -> Result<Start> {
+        let text = match after {
+            None => return Ok(Start::Oldest),
+            Some(NOW) => return Ok(Start::Now),
+            Some(text) => text,
+        };
+        let Some(named) = NamedPosition::parse(text) else {
+            let expected = Malformed::new("expected the position of an event, or `now`");
+            return Err(Error::malformed_payload("position", &expected));
+        };
+        let partitions = self.partitions()?;
+        if named.partitions != partitions {
+            return Err(self.split_since(&named.position.to_text(partitions)));
+        }
+        Ok(Start::After(named.position))
     }
 
     pub(super) fn head(self) -> Result<Head> {
@@ -199,7 +224,7 @@ impl FeedLog<'_> {
 
     /// Returns the position after which a read of the whole feed begins.
     pub(super) fn start(self, after: Option<&str>) -> Result<Position> {
-        let position = match Start::parse(after)? {
+        let position = match self.parse_start(after)? {
             Start::Oldest => return Ok(self.head()?.trimmed),
             Start::Now => return Ok(self.head()?.last),
             Start::After(position) if self.has_event(position)? => return Ok(position),
@@ -209,16 +234,16 @@ impl FeedLog<'_> {
         if position == trimmed {
             Ok(position)
         } else if position.number < trimmed.number {
-            Err(self.trimmed(position))
+            Err(self.trimmed())
         } else {
-            Err(self.other_history(position))
+            Err(self.other_history())
         }
     }
 
     /// Returns the position after which a read of the entries with this prefix begins.
     pub(super) fn start_of_key(self, prefix: &[u8], after: Option<&str>) -> Result<Position> {
         let all = Bounds { start: prefix.to_vec(), end: past(prefix.to_vec()) };
-        let position = match Start::parse(after)? {
+        let position = match self.parse_start(after)? {
             Start::Oldest => self.mark_in(&all)?,
             Start::Now => self.first_in(&all, Order::Descending)?,
             Start::After(position) => {
@@ -226,8 +251,8 @@ impl FeedLog<'_> {
                 if !is_stored && position != self.origin()? {
                     let later_mark = self.mark_in(&following(position, prefix.to_vec()))?;
                     return Err(match later_mark {
-                        Some(_) => self.trimmed(position),
-                        None => self.other_history(position),
+                        Some(_) => self.trimmed(),
+                        None => self.other_history(),
                     });
                 }
                 Some(position)
@@ -289,19 +314,26 @@ impl FeedLog<'_> {
     }
 
     #[cold]
-    pub(super) fn trimmed(self, position: Position) -> Error {
-        let position = position.to_text();
-        let text =
-            format!("the feed {} has trimmed events after the position {position}", self.name.0);
+    pub(super) fn trimmed(self) -> Error {
+        let text = format!("the feed {} has trimmed events after this position", self.name.0);
         Error::reserved(Error::FEED_TRIMMED, text)
     }
 
     #[cold]
-    fn other_history(self, position: Position) -> Error {
-        let position = position.to_text();
+    fn other_history(self) -> Error {
         let text = format!(
-            "the feed {} has no position {position}: it belongs to another history, such as the one before a restore, \
-             a reinstall or a split, or to another feed or key",
+            "the feed {} has never had this position: it belongs to another history, such as the one before a restore \
+             or a reinstall, or to another feed, key or partition",
+            self.name.0
+        );
+        Error::reserved(Error::FEED_OTHER_HISTORY, text)
+    }
+
+    #[cold]
+    fn split_since(self, new_position: &str) -> Error {
+        let text = format!(
+            "the number of partitions has changed since this position of the feed {}: after a split, continue in the old \
+             partition after {new_position}, and follow the new partition from its start",
             self.name.0
         );
         Error::reserved(Error::FEED_OTHER_HISTORY, text)

@@ -22,6 +22,7 @@ import {
   positionIn,
   TRIM_TIMER,
   textOf,
+  textSuffix,
   timeOf,
 } from "./feed/log.ts";
 import { after, past, setTimer } from "./store.ts";
@@ -192,7 +193,7 @@ export class Feed<E> {
     const start = log.startOfKey(prefix, position ?? undefined);
     return this.#page(prefix, start, (entry) => {
       const event = host.get(log.events + positionIn(entry));
-      if (event === undefined) throw log.trimmed(start);
+      if (event === undefined) throw log.trimmed();
       return event;
     });
   }
@@ -200,15 +201,16 @@ export class Feed<E> {
   /** Fills a page from the events or entries with this prefix. `eventOf` returns the stored event for each. */
   #page(prefix: Bytes, start: Position, eventOf: (key: Bytes, value: Bytes) => Bytes): FeedPage<E> {
     const { decode } = this.#events.codec;
+    const suffix = textSuffix();
     const events: FeedPage<E>["events"] = [];
     let bytes = 0;
     const add = (key: Bytes, value: Bytes) => {
       const stored = eventOf(key, value);
       bytes += ENVELOPE_BYTES + stored.length;
-      events.push({ position: textOf(key), event: decode(stored) });
+      events.push({ position: textOf(key, suffix), event: decode(stored) });
     };
     walk(after(prefix + start), past(prefix), () => bytes >= PAGE_BYTES, add);
-    return { events, next: events.at(-1)?.position ?? textOf(start) };
+    return { events, next: events.at(-1)?.position ?? textOf(start, suffix) };
   }
 
   /** As `upgrade` of a table. The events keep their positions. */

@@ -29,20 +29,16 @@ export const numberOf = (position: Position) => Number(host.fromIntegerKey(posit
 export const timeOf = (position: Position) => Number(host.fromIntegerKey(position, 8, 8, false));
 export const positionIn = (stored: Bytes): Position => stored.slice(-POSITION_BYTES);
 
-/** Returns the form for consumers, `NUMBER-TIME`. `stored` is a position, or ends with one. */
-export function textOf(stored: Bytes): string {
-  const at = stored.length - POSITION_BYTES;
-  return `${host.fromIntegerKey(stored, at, 8, false)}-${host.fromIntegerKey(stored, at + 8, 8, false)}`;
+/** Returns the end of each position that consumers get. It has the number of partitions, so a split stops them. */
+export function textSuffix(): string {
+  const partitions = storedPlace()?.count ?? 1;
+  return partitions > 1 ? `-${partitions}` : "";
 }
 
-/** An empty string is refused. It may come from a damaged file, and would silently repeat all events. */
-function parsePosition(text: string): Position {
-  const parts = /^\d{1,20}-\d{1,20}$/.test(text) ? text.split("-").map(BigInt) : [];
-  const [number, time] = parts.filter((part) => part < 2n ** 64n);
-  if (number === undefined || time === undefined) {
-    throw malformedPayload("position", "expected the position of an event, or `now`");
-  }
-  return positionAt(number, time);
+/** Returns the form for consumers. `stored` is a position, or ends with one. */
+export function textOf(stored: Bytes, suffix: string): string {
+  const at = stored.length - POSITION_BYTES;
+  return `${host.fromIntegerKey(stored, at, 8, false)}-${host.fromIntegerKey(stored, at + 8, 8, false)}${suffix}`;
 }
 
 /** The stored events are those after `trimmed`, up to `last`. Both begin at the origin. */
@@ -94,15 +90,26 @@ export class FeedLog {
     return firstIn(after(this.events + trimmed), past(this.events));
   }
 
+  /** An empty string is refused. It may come from a damaged file, and would silently repeat all events. */
+  #parse(text: string): Position {
+    const [, number, time, suffix = ""] = /^(\d{1,20})-(\d{1,20})(-\d+)?$/.exec(text) ?? [];
+    if (number === undefined || time === undefined || [number, time].some((part) => BigInt(part) >= 2n ** 64n)) {
+      throw malformedPayload("position", "expected the position of an event, or `now`");
+    }
+    const position = positionAt(BigInt(number), BigInt(time));
+    if (suffix !== textSuffix()) throw this.#splitSince(textOf(position, textSuffix()));
+    return position;
+  }
+
   /** Returns the position after which a read of the whole feed begins. */
   start(text: string | undefined): Position {
     if (text === undefined) return this.head().trimmed;
     if (text === "now") return this.head().last;
-    const position = parsePosition(text);
+    const position = this.#parse(text);
     if (host.has(this.events + position)) return position;
     const { trimmed } = this.head();
     if (position === trimmed) return position;
-    throw numberOf(position) < numberOf(trimmed) ? this.trimmed(position) : this.#otherHistory(position);
+    throw numberOf(position) < numberOf(trimmed) ? this.trimmed() : this.#otherHistory();
   }
 
   /** Returns the position after which a read of the entries with this prefix begins. */
@@ -110,10 +117,10 @@ export class FeedLog {
     const end = past(prefix);
     if (text === undefined) return this.#markIn(prefix, end) ?? origin();
     if (text === "now") return firstIn(prefix, end, DESCENDING) ?? origin();
-    const position = parsePosition(text);
+    const position = this.#parse(text);
     if (host.has(checkKey(prefix + position)) || position === origin()) return position;
     const hasLaterMark = this.#markIn(after(prefix + position), end) !== undefined;
-    throw hasLaterMark ? this.trimmed(position) : this.#otherHistory(position);
+    throw hasLaterMark ? this.trimmed() : this.#otherHistory();
   }
 
   /** Returns the first entry of a range, if it is a mark. */
@@ -148,15 +155,21 @@ export class FeedLog {
     return keys.length;
   }
 
-  trimmed(position: Position): Refusal {
-    const message = `the feed ${this.name} has trimmed events after the position ${textOf(position)}`;
-    return new Refusal(Refusal.FEED_TRIMMED, message);
+  trimmed(): Refusal {
+    return new Refusal(Refusal.FEED_TRIMMED, `the feed ${this.name} has trimmed events after this position`);
   }
 
-  #otherHistory(position: Position): Refusal {
+  #otherHistory(): Refusal {
     return new Refusal(
       Refusal.FEED_OTHER_HISTORY,
-      `the feed ${this.name} has no position ${textOf(position)}: it belongs to another history, such as the one before a restore, a reinstall or a split, or to another feed or key`,
+      `the feed ${this.name} has never had this position: it belongs to another history, such as the one before a restore or a reinstall, or to another feed, key or partition`,
+    );
+  }
+
+  #splitSince(newPosition: string): Refusal {
+    return new Refusal(
+      Refusal.FEED_OTHER_HISTORY,
+      `the number of partitions has changed since this position of the feed ${this.name}: after a split, continue in the old partition after ${newPosition}, and follow the new partition from its start`,
     );
   }
 }
