@@ -56,10 +56,14 @@ impl Api {
         Self { api, stop }
     }
 
-    async fn open(&self, path: &str, headers: &str, body: &str) -> Events<DuplexStream> {
+    fn connect(&self) -> DuplexStream {
         let (client, server) = tokio::io::duplex(16 << 10);
         tokio::spawn(self.api.clone().serve(Box::new(server)));
-        Events::open(client, &format!("/v1/feed/{path}"), headers, body).await.unwrap()
+        client
+    }
+
+    async fn open(&self, path: &str, headers: &str, body: &str) -> Events<DuplexStream> {
+        Events::open(self.connect(), &format!("/v1/feed/{path}"), headers, body).await.unwrap()
     }
 }
 
@@ -111,6 +115,26 @@ async fn stream_from_now_names_its_position_before_any_event() {
     assert_eq!(events.lines().await.unwrap().unwrap(), ":\n\n");
     publish(&client, "ann", 1).await;
     assert_eq!(next_tick(&mut events).await.event.number, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn event_source_is_told_to_reconnect_only_after_a_transient_refusal() {
+    let (cluster, _client) = start().await;
+    let (api, stop) =
+        cluster.hosts[&1].http_api(Arc::new(NoNetwork), |options| options.live_queries_max = 1);
+    let api = Api { api, stop };
+    let open = async |path: &str| Events::open_as_event_source(api.connect(), path).await.unwrap();
+    assert_eq!(open("/v1/feed/ticks?stale").await.status, 400);
+    let mut first = open("/v1/feed/ticks").await;
+    assert!(first.lines().await.unwrap().unwrap().starts_with("id: "));
+
+    let mut refused = open("/v1/feed/ticks").await;
+    assert_eq!(refused.status, 200);
+    assert!(refused.head.contains("text/event-stream"), "{}", refused.head);
+    let end = refused.next().await.unwrap();
+    assert_eq!(end.kind, "end");
+    assert_eq!(end.data["type"], "urn:quorate:too-many-live-queries");
+    assert_eq!(api.open("ticks", "", "").await.status, 503);
 }
 
 #[tokio::test(start_paused = true)]

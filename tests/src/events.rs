@@ -50,12 +50,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
     ///
     /// # Errors
     /// Returns an error if there is no response.
-    pub async fn open(mut stream: S, path: &str, headers: &str, body: &str) -> Result<Self> {
+    pub async fn open(stream: S, path: &str, headers: &str, body: &str) -> Result<Self> {
         let length = body.len();
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{headers}\
              Content-Length: {length}\r\n\r\n{body}"
         );
+        Self::send(stream, &request).await
+    }
+
+    /// Like [`Self::open`], with the request of a browser's `EventSource`.
+    ///
+    /// # Errors
+    /// Returns an error if there is no response.
+    pub async fn open_as_event_source(stream: S, path: &str) -> Result<Self> {
+        let request = format!(
+            "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\
+             Accept: text/event-stream\r\n\r\n"
+        );
+        Self::send(stream, &request).await
+    }
+
+    async fn send(mut stream: S, request: &str) -> Result<Self> {
         stream.write_all(request.as_bytes()).await?;
         let mut events = Self { status: 0, head: String::new(), reader: BufReader::new(stream) };
         events.head = events.lines().await?.context("no response")?;

@@ -48,6 +48,7 @@ mod shares;
 mod subscribers;
 mod turns;
 
+pub use rounds::ROUND_INTERVAL;
 use rounds::{Message, NewSubscription};
 use shares::{Lane, MemoryBudget};
 pub use shares::{Reservation, Share};

@@ -21,6 +21,7 @@ use crate::body::{discard_body, receive_body};
 use crate::credentials::Credentials;
 use crate::idempotency_key::KEY_HEADER;
 use crate::limits::{RequestPermits, SenderPermit};
+use crate::live::feed;
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::room::reader_of;
 use crate::routes::{self, Route};
@@ -57,13 +58,18 @@ impl<Peer: Sync> Handler<Peer> for ApiHandler {
         if let Some(span) = &trace.span {
             span.set_response(&response);
         }
+        let status = response.status();
         // An error response carries its `Problem` as an extension.
         if let Some(problem) = response.extensions_mut().remove::<Problem>() {
             let problem =
                 consider_earlier_attempts(route, &head.headers, problem).in_request(&trace.id);
             // An error of the module may be as large as an answer.
             let json = serde_json::to_vec(&problem).expect("a problem has JSON");
-            *response.body_mut() = reader_of(api, connection).unsent(json.into()).into();
+            if route == Some(Route::Feed) && feed::event_source_should_retry(&head, status) {
+                feed::refuse_as_event(&mut response, &json);
+            } else {
+                *response.body_mut() = reader_of(api, connection).unsent(json.into()).into();
+            }
             response.headers_mut().remove(header::CONTENT_LENGTH);
         }
         let id = HeaderValue::from_str(trace.id.as_str()).expect("an id is visible ASCII");
@@ -72,7 +78,7 @@ impl<Peer: Sync> Handler<Peer> for ApiHandler {
         if matches!(route, Some(Route::Call | Route::Calls)) {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
-        api.count_request(route, response.status(), trace.began);
+        api.count_request(route, status, trace.began);
         response
     }
 }

@@ -30,6 +30,8 @@ use crate::routes::{ApiRequest, UNBUFFERED};
 use crate::sender::Sender;
 use crate::users::{Use, UserPermit};
 
+const EVENT_STREAM: &str = "text/event-stream";
+
 /// A live stream counts against all its limits until this is dropped.
 struct LivePermits {
     _of_user: Option<UserPermit>,
@@ -78,7 +80,7 @@ async fn open_stream(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<LiveStre
 }
 
 fn event_response(events: Body) -> Response {
-    let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
+    let content_type = [(header::CONTENT_TYPE, EVENT_STREAM)];
     let mut response = (content_type, UNBUFFERED, events).into_response();
     // The server then writes the stream without hyper, whose buffers would be most of the memory of an idle stream.
     response.extensions_mut().insert(Detached);

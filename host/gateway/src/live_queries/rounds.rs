@@ -39,7 +39,7 @@ use super::{End, Hash, LiveQuery, LiveQueryDeps, Mailbox, Progress, Share, Share
 use crate::module_queries::Asker;
 
 /// Shortest time from the start of a round to the start of the next.
-const ROUND_INTERVAL: Duration = Duration::from_millis(10);
+pub const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// After this time a round begins no further turn, and the next round takes a newer view.
 pub(super) const ROUND_TIME: Duration = Duration::from_millis(50);
 /// After this time the next round begins, even if a turn is still running.

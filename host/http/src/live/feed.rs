@@ -16,17 +16,21 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use futures::StreamExt as _;
 use percent_encoding::percent_decode_str;
 use quorate_core::function::FunctionKind;
 use quorate_gateway::answer_budget::Reader;
+use quorate_gateway::live_queries::ROUND_INTERVAL;
 use quorate_layout::feeds::{NOW, RawPage, arguments_after};
 use quorate_protocol::text::without_byte_order_mark;
 use quorate_protocol::v2::TraceId;
+use tokio::time::timeout;
 
 use super::stream::LiveStream;
-use super::{event_response, open_stream};
+use super::{EVENT_STREAM, event_response, open_stream};
 use crate::api::Api;
 use crate::calls::{Call, CallKind};
 use crate::payloads::on_one_line;
@@ -81,6 +85,30 @@ pub(crate) async fn open(
     Ok(event_response(Body::from_stream(texts.map(Ok::<_, Infallible>))))
 }
 
+/// Returns true if a request for `/v1/feed` comes from a browser's `EventSource`, and a refusal with this status ends
+/// by itself.
+pub(crate) fn event_source_should_retry(head: &Parts, status: StatusCode) -> bool {
+    let transient = [
+        StatusCode::LOCKED,
+        StatusCode::TOO_MANY_REQUESTS,
+        StatusCode::SERVICE_UNAVAILABLE,
+        StatusCode::GATEWAY_TIMEOUT,
+    ];
+    transient.contains(&status)
+        && head.method == Method::GET
+        && head.headers.get(header::ACCEPT).is_some_and(|accept| accept == EVENT_STREAM)
+}
+
+/// Turns a refusal into a stream that has only the event `end`, with the JSON of the problem. An `EventSource`
+/// reconnects after a stream, but gives up for good at any other status than 200.
+pub(crate) fn refuse_as_event(response: &mut Response, problem: &[u8]) {
+    *response.status_mut() = StatusCode::OK;
+    *response.body_mut() = [&b"event: end\ndata: "[..], problem, &b"\n\n"[..]].concat().into();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+}
+
 /// Returns the JSON of the query's arguments. A browser's `EventSource` has no body, and passes them as `?args=`.
 fn read_arguments(request: &ApiRequest<'_>) -> Result<Vec<u8>, Problem> {
     let Some(params) = request.params.filter(|params| !params.is_empty()) else {
@@ -123,13 +151,29 @@ impl FeedStream {
     async fn next(&mut self) -> Result<Bytes, Problem> {
         // The reads are boxed, so that this future stays small. Thousands of idle streams wait in it.
         if !self.is_caught_up
-            && let Some(events) = Box::pin(self.read_page()).await?
+            && let Some(events) = Box::pin(self.read_after_events()).await?
         {
             return Ok(events);
         }
         let has_changed = self.newest.wait_for_change().await?;
         let events = if has_changed { Box::pin(self.read_page()).await? } else { None };
         Ok(events.unwrap_or_else(|| KEEP_ALIVE.into()))
+    }
+
+    /// Reads the page that follows some events. If it is empty, the live query could report the next event only in its
+    /// next round. So until then, this waits for one more log entry, and reads again.
+    async fn read_after_events(&mut self) -> Result<Option<Bytes>, Problem> {
+        // Subscribe before the read, so that no entry falls between the two.
+        let mut applied = self.api.started()?.cluster.apply_status.applied();
+        let events = self.read_page().await?;
+        // Thousands of users may follow one feed, so they must share the rounds.
+        if events.is_some() || !matches!(self.sender, Sender::Client(_)) {
+            return Ok(events);
+        }
+        if timeout(ROUND_INTERVAL, applied.changed()).await.is_err() {
+            return Ok(None);
+        }
+        self.read_page().await
     }
 
     /// Returns the text of the next page, or `None` if the feed has nothing new.
