@@ -184,6 +184,14 @@ async fn all_clients_get_the_same_events_across_kills_an_upgrade_and_a_rollback(
         assert!(stored.lines() == expected, "consumer {consumer} has other events");
     }
 
+    // The CLI ends with its pipe, although no further event comes.
+    let before_last = ticks[ticks.len() - 2]["position"].as_str().unwrap();
+    let mut follow = cluster.quorate_command(&["follow", "ticks", &format!("after={before_last}")]);
+    let (mut process, mut lines) = Process::with_output(&mut follow);
+    assert!(lines.next().unwrap().unwrap().contains("last"));
+    drop(lines);
+    wait_for("the CLI ends", async || process.try_wait().unwrap()).await.unwrap();
+
     // Each client ends with the same error at a position that the feed has never had.
     for (file, mode) in PROGRAMS {
         let printed = succeed(project.command(file).args([mode, "5-5"]).args(urls(&cluster)));
