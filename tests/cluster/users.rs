@@ -246,7 +246,7 @@ async fn check_routes(cluster: &Cluster, user: impl Fn(&str) -> String) {
     let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
     for path in words.filter(|word| word.starts_with('/')) {
         let (method, is_open) = match path {
-            "/v1/call" | "/v1/query" | "/v1/calls" | "/v1/live" => ("POST", true),
+            "/v1/call" | "/v1/query" | "/v1/calls" | "/v1/live" | "/v1/feed" => ("POST", true),
             "/v1/stream" | "/v1/ack" | "/v1/close" | "/v1/deadline" => ("POST", false),
             "/v1/schema" | "/openapi.json" => ("GET", false),
             _ => panic!("may users use {path}?"),

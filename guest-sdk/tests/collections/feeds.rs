@@ -251,8 +251,6 @@ fn positions_outlast_an_upgrade_a_rollback_and_a_rename() {
     let first = next(sim.all(None));
     sim.post("ann", 2, 2).unwrap();
 
-    // The type of the events cannot change without a conversion.
-    let sim = sim.upgrade_to::<Texts>(b"").map(drop).unwrap_err().sim;
     let mut sim = sim.upgrade_to::<Upgraded>(b"").unwrap();
     assert_eq!(events(sim.numbers(first.clone())), [2]);
     sim.advance(Duration::from_secs(1));
@@ -263,6 +261,14 @@ fn positions_outlast_an_upgrade_a_rollback_and_a_rename() {
     sim.post("ann", 3, 3).unwrap();
     assert_eq!(events(sim.all(first.clone())), [2, 3]);
     assert_eq!(events(sim.of_key("ann", first)), [2, 3]);
+}
+
+#[test]
+#[should_panic = "the new module cannot read the data"]
+fn type_of_the_events_cannot_change_without_a_conversion() {
+    let mut sim = Sim::native::<Board>();
+    sim.post("ann", 1, 1).unwrap();
+    drop(sim.upgrade_to::<Texts>(b""));
 }
 
 #[test]

@@ -62,8 +62,8 @@ async fn check_routes(cluster: &Cluster, visitor: &str, refusal: &str) {
     for path in paths {
         for method in ["GET", "POST"] {
             let response = request(cluster, &format!("{method} {path}"), visitor).await;
-            // Visitors may use these three routes. The request still fails there, because it has no body.
-            let is_open = ["/v1/query", "/v1/calls", "/v1/live"].contains(&path);
+            // Visitors may use these four routes. The request still fails there, because it has no body.
+            let is_open = ["/v1/query", "/v1/calls", "/v1/live", "/v1/feed"].contains(&path);
             assert!(response.starts_with("HTTP/1.0 4"), "{method} {path}: {response}");
             assert!(is_open || response.contains(refusal), "{method} {path}: {response}");
         }

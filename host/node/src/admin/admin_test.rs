@@ -454,9 +454,9 @@ fn check_audit_lines(text: &str) {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    // The log has one audit line for each of the 20 requests that would change something, or read the data or the log,
+    // The log has one audit line for each of the 21 requests that would change something, or read the data or the log,
     // whether or not it was allowed. An allowed download of a snapshot has a line only for its chunk 0.
-    assert_eq!(text.lines().count(), 20, "{text}");
+    assert_eq!(text.lines().count(), 21, "{text}");
 }
 
 /// Connects with the certificate of a different authority, and then without TLS.
