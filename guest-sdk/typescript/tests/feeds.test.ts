@@ -142,6 +142,6 @@ test("the stored records are those of the shared list", async () => {
   const stored = (await sim.data()).filter(([key]) => /^(posts|quorate\.feeds)\0/.test(key));
   assert.deepEqual(
     stored.map((entry) => entry.map(masked)),
-    JSON.parse(readFileSync(new URL("feeds.json", import.meta.url), "utf8")),
+    JSON.parse(readFileSync("tests/feeds.json", "utf8")),
   );
 });

@@ -24,17 +24,19 @@ export default defineModule({
 });
 "#;
 
-/// Adds two fields, and forgets the history and the note.
+/// Adds two fields, and forgets the history and the note. Its way back returns only the rows that have neither.
 const FORGETFUL: &str = r#"import { command, defineModule, map, query, t } from "quorate";
 
 const OldPatient = t.object({ age: t.uint(), history: t.string().optional(), note: t.string().optional() });
-const patients = map("patients", t.string(), t.object({ age: t.uint(), ward: t.uint(), bed: t.uint() }), {
-  owner: "key",
-});
+const Patient = t.object({ age: t.uint(), ward: t.uint(), bed: t.uint() });
+const patients = map("patients", t.string(), Patient, { owner: "key" });
 
 export default defineModule({
   stateVersion: 2,
   migrateFrom: { 1: (cx) => patients.migrate(cx, OldPatient, ({ age }) => ({ age, ward: 3, bed: 7 })) },
+  migrateDownTo: {
+    1: (cx) => map("patients", t.string(), OldPatient, { owner: "key" }).migrate(cx, Patient, ({ age }) => ({ age })),
+  },
   commands: {
     discharge: command({ args: { name: t.string() }, key: "name", handler: (cx, { name }) => void patients.delete(cx, name) }),
   },
