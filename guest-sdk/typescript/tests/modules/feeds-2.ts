@@ -5,7 +5,9 @@ import { defineModule, feed, query, t } from "quorate";
 const history = feed("history", t.u32());
 feed("posts", t.u32(), { keepLast: 1 });
 const Post = t.object({ number: t.u32() });
-const recent = feed("recent", Post).upgrade(2, t.u32(), (number) => ({ number }), { back: (post) => post.number });
+const recent = feed("recent", Post).upgrade(2, t.u32(), (number) => ({ number }), {
+  back: (post) => post.number,
+});
 const after = t.string().optional();
 
 export default defineModule({

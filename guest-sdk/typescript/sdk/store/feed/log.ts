@@ -93,7 +93,11 @@ export class FeedLog {
   /** An empty string is refused. It may come from a damaged file, and would silently repeat all events. */
   #parse(text: string): Position {
     const [, number, time, suffix = ""] = /^(\d{1,20})-(\d{1,20})(-\d+)?$/.exec(text) ?? [];
-    if (number === undefined || time === undefined || [number, time].some((part) => BigInt(part) >= 2n ** 64n)) {
+    if (
+      number === undefined ||
+      time === undefined ||
+      [number, time].some((part) => BigInt(part) >= 2n ** 64n)
+    ) {
       throw malformedPayload("position", "expected the position of an event, or `now`");
     }
     const position = positionAt(BigInt(number), BigInt(time));
