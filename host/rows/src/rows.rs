@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl Application {
-    /// Returns the next rows as cells. The page ends early once `is_time_up`.
+    /// Returns the next rows as cells. With a filter, the page ends early once `is_time_up`.
     pub fn rows(
         &self,
         selection: &RowSelection,
@@ -36,6 +36,8 @@ impl Application {
         }
         let table = search.table().clone();
         let mut rows = Vec::new();
+        // Without a filter, the limit bounds the work.
+        let is_time_up = || selection.filter.is_some() && is_time_up();
         let last_key = search.run(reader, is_time_up, |row, reader| {
             rows.push(row_info(&table, row, reader)?);
             Ok(if rows.len() < limit { Visit::More } else { Visit::Stop })
