@@ -49,19 +49,29 @@ pub(crate) fn succeeded(command: &mut Command) -> String {
 /// A project in a temporary directory, which is deleted when this value is dropped.
 pub(crate) struct Project {
     directory: TempDir,
+    /// The `quorate` that builds the module.
+    builder: PathBuf,
 }
 
 impl Project {
     pub(super) fn empty() -> Self {
-        Self { directory: tempfile::tempdir().unwrap() }
+        Self { directory: tempfile::tempdir().unwrap(), builder: quorate_binary() }
     }
 
     /// Runs `quorate new`, and leaves out `node_modules`. The module is called `counter`, whatever the template is.
     pub(super) fn without_packages(template: &str) -> Self {
-        let project = Self::empty();
+        Self::empty().filled(template)
+    }
+
+    fn filled(self, template: &str) -> Self {
         let new = ["new", ".", "--language", "ts", "--name", "counter", "--template", template];
-        succeeded(&mut project.quorate(&new));
-        project
+        succeeded(self.command(&self.builder).args(new));
+        self
+    }
+
+    /// Returns a counter that another release creates and builds.
+    pub(super) fn counter_of(release: PathBuf) -> Self {
+        Self { builder: release, ..Self::empty() }.filled("counter").with_packages()
     }
 
     pub(super) fn counter() -> Self {
@@ -92,7 +102,7 @@ impl Project {
 
     /// Unpacks a project that a release has created.
     pub(crate) fn unpack(archive: &Path) -> Self {
-        let project = Self { directory: tempfile::tempdir().unwrap() };
+        let project = Self::empty();
         quorate_tests::release::unpack(archive, project.directory.path()).unwrap();
         project.with_packages()
     }
@@ -139,7 +149,7 @@ impl Project {
 
     /// Builds the module, and returns the path of its file.
     pub(crate) fn build(&self) -> String {
-        succeeded(&mut self.quorate(&["module", "build"]));
+        succeeded(self.command(&self.builder).args(["module", "build"]));
         self.path("target/counter.wasm").display().to_string()
     }
 }

@@ -157,7 +157,7 @@ async fn rollback_succeeds_unless_the_deployment_has_closed_the_way_back() {
 async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
     let old = release::last_binary();
     let settings =
-        Settings { binary: Some(old), module: "counter".to_owned(), ..Settings::default() };
+        Settings { binary: Some(old.clone()), module: "counter".to_owned(), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     for node in [NodeId(1), NodeId(2)] {
         cluster.stop_node(node).await.unwrap();
@@ -168,7 +168,8 @@ async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
     // This build leads, so that node 3 must follow what it proposes.
     let lead = async || cluster.quorate(&["cluster", "lead", "1"]).unwrap().status.success();
     wait_until("node 1 leads", lead).await;
-    let project = Project::counter();
+    // A module that this release builds needs a level that node 3 lacks.
+    let project = Project::counter_of(old);
     tokio::task::block_in_place(|| Sequence::run(&cluster, &project, number("QUORATE_SEED", 0)));
     cluster.equal_hash().await.unwrap();
 }
