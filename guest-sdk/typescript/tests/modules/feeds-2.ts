@@ -25,4 +25,5 @@ export default defineModule({
     }),
   },
   migrateFrom: { 1: (cx) => history.renameFrom(cx, "archive") },
+  migrateDownTo: { 1: (cx) => feed("archive", t.u32()).renameFrom(cx, "history") },
 });
