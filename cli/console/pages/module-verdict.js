@@ -72,7 +72,9 @@ export function dataText(usual, check) {
  */
 export function droppedData(check) {
   const lines = (check?.dropped ?? []).map(({ name, text }) => `${name}: ${text}`);
-  return lines.length > 0 && notice("warning", create("strong", {}, "The module drops this data"), list(lines));
+  return (
+    lines.length > 0 && notice("warning", create("strong", {}, "The module drops this data"), list(lines))
+  );
 }
 
 /**
