@@ -44,7 +44,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// An append-only sequence of events, which consumers follow from a position.
 ///
 /// Consumers read a feed through a query that has the parameter `after: Option<String>`, and returns a [`FeedPage`].
-/// That query decides who may read which events.
+/// The query decides who may read which events.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;

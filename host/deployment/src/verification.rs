@@ -180,7 +180,7 @@ enum Outcome {
     Stopped,
 }
 
-/// One run of the invariants.
+/// A single run of the invariants.
 struct Verifier<F> {
     deps: Arc<ManagerDeps>,
     /// A log of its own, so that no query's panic is taken for that of an invariant.

@@ -72,7 +72,7 @@ pub fn takes_credit(frame: &[u8]) -> bool {
     frame.len() > SMALL_BYTES || frame.starts_with(EVENT_HEADER)
 }
 
-/// One connection's part in a link. Its credit returns when the connection ends.
+/// A connection's share of a link. Its credit returns when the connection ends.
 #[derive(Debug)]
 pub(super) struct LinkCredit {
     /// The account that all connections of the link share.

@@ -31,7 +31,7 @@ pub struct Span {
     clock: WallClock,
 }
 
-/// One reading of both clocks. A span and its children share it, so that they fit together even if the wall clock jumps.
+/// A reading of both clocks. A span and its children share it, so that they fit together even if the wall clock jumps.
 #[derive(Debug, Clone, Copy)]
 struct WallClock {
     monotonic: Instant,

@@ -3,7 +3,7 @@
 //! Commands cannot wait while the migration is tried on all rows again. So it runs on a view in which scans find only the
 //! late rows, while lookups find any key. The result is compared like that of the trial, with the same way back.
 //!
-//! That says nothing about a late row that meets another one, as when the migration moves `Ann` to the key `ann`, to which
+//! The result says nothing about a late row that meets another one, as when the migration moves `Ann` to the key `ann`, to which
 //! it has already moved `ANN`. So the migration also runs on the earlier values of the late rows. A key that the trial has
 //! written, although this run does not, belongs to other rows. If a late row needs such a key, the check objects.
 

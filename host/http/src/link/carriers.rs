@@ -33,7 +33,7 @@ use tokio::time::timeout;
 use super::Connecting;
 use super::credit::{Framing, OwedCredit, Window};
 
-/// One channel of each carrier belongs to the link.
+/// Each carrier reserves one channel for the link.
 const STREAMS_MAX: usize = CHANNELS_MAX - 1;
 /// Limit for the channels that wait for their first answer.
 const OPENING_MAX: usize = 128;

@@ -1,7 +1,7 @@
 //! Passes the leader's stream of appends to openraft as they arrive, however many earlier ones still wait for the disk.
 //! So each sync writes all entries that have arrived during the one before it.
 //!
-//! One call of [`Raft::stream_append`] takes only 64 unanswered appends, and an append usually has a single entry. With
+//! A call of [`Raft::stream_append`] takes only 64 unanswered appends, and an append usually has a single entry. With
 //! one call for the whole stream, a slow disk would write 64 entries in two syncs, while the rest waited in the socket.
 //! So the stream is cut into *groups*, each with its own call, and an [`AppendWindow`] limits the memory instead.
 //!

@@ -164,7 +164,7 @@ impl Comparison {
             if was == would || matches!(operation, Operation::OperatorCommand { .. }) {
                 return None;
             }
-            // This is the stored response to a dropped call, which a client has sent again.
+            // A client has repeated a dropped call, and has got its stored response.
             if would.trap() == Some(Trap::Skipped) {
                 return None;
             }
