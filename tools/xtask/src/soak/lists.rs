@@ -40,6 +40,8 @@ pub(super) const CI: &[&str] = &[
     "interop::generated::released::",
     "interop::generated::connections::generated_clients_say_not_applied",
     "interop::generated::streams_of_generated_clients",
+    // The consumers of a feed in each client.
+    "interop::generated::feeds::",
     // Clients and imports during a split, and access to all partitions of a service.
     "interop::generated::splits::",
     "partitions::split::import_of_lines",
