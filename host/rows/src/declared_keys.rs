@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 use quorate_layout::key::{encoded_key, stored_key};
+use quorate_schema::KeyType;
 use quorate_upgrade::declared::Declared;
 
-use crate::key_types::PartType;
+use crate::key_types::span_of_part_prefix;
 use crate::pages::Span;
 use crate::{KeyTypes, collection_of, key_text};
 
@@ -69,7 +70,7 @@ impl DeclaredKeys {
         let encoded = encoded_key(collection, stored)?;
         let mut texts = types.decode_whole(encoded)?;
         for (text, part) in texts.iter_mut().zip(types.parts()) {
-            if *part == PartType::String {
+            if *part == KeyType::String {
                 *text = key_text::show_string(text);
             }
         }
@@ -108,13 +109,13 @@ impl DeclaredKeys {
         let complete = prefix.strip_suffix(',');
         let mut texts = key_text::field_texts(complete.unwrap_or(prefix))?;
         let parts = types.parts().get(..texts.len())?;
-        if parts.iter().all(|part| *part == PartType::String) {
+        if parts.iter().all(|part| *part == KeyType::String) {
             return None;
         }
         let unfinished = if complete.is_some() { None } else { texts.pop() };
         let head = stored_key(collection, &types.encode_parts(&texts).ok()?);
         match unfinished {
-            Some(text) => parts.last()?.span(&head, &text),
+            Some(text) => span_of_part_prefix(*parts.last()?, &head, &text),
             None => Some(Span::with_prefix(head)),
         }
     }
@@ -130,6 +131,6 @@ pub fn may_be_typed_text(collection: &str, text: &str, stored: &[u8]) -> bool {
 
 fn can_encode(texts: &[String], encoded: &[u8]) -> bool {
     let [first, others @ ..] = texts else { return encoded.is_empty() };
-    PartType::encodings(first)
+    KeyType::encodings(first)
         .any(|bytes| encoded.strip_prefix(&bytes[..]).is_some_and(|rest| can_encode(others, rest)))
 }

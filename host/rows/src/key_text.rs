@@ -1,4 +1,4 @@
-//! Keys as text, such as `ann,42`, and back. `key_types.rs` decodes and encodes each part.
+//! Keys as text, such as `ann,42`, and back. [`KeyType`] decodes and encodes each part.
 //!
 //! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text always stands for
 //! the same bytes. A *field* is one part of a key, such as `ann` or `42`.
@@ -7,10 +7,8 @@
 //! each key that it may stand for, and [`prefixes`] does the same for the start of a key.
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
-use quorate_layout::key::STRING_END;
-
-use crate::key_types::PartType::{self, Signed, Unsigned};
-use crate::key_types::{escaped, parse_hex};
+use quorate_layout::key::{STRING_END, encode_bytes};
+use quorate_schema::KeyType::{self, Signed, Unsigned};
 
 /// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
@@ -22,7 +20,7 @@ const INTEGERS: [&str; 8] = ["u64", "u32", "u16", "u8", "i64", "i32", "i16", "i8
 struct IntegerGuess {
     /// As in [`INTEGERS`].
     name: &'static str,
-    part: PartType,
+    part: KeyType,
     /// The type is a guess only if the number needs at most this many bits. 53 are enough for a time in microseconds.
     bits_max: u32,
     /// A penalty for this guess: the less likely it is, the higher. See [`Field::doubt`].
@@ -44,7 +42,7 @@ const SPLIT_DOUBT_MIN: usize = 4;
 /// A possible meaning of the next bytes of a key. Most guesses lose, so a field gets its text only once it is chosen.
 #[derive(Clone, Copy)]
 struct Field {
-    part: PartType,
+    part: KeyType,
     /// The text after an integer.
     suffix: &'static str,
     /// The number of bytes that the field covers.
@@ -57,7 +55,7 @@ impl Field {
     /// `rest` must be the bytes for which the field was guessed.
     fn text(self, mut rest: &[u8]) -> String {
         let text = self.part.decode(&mut rest).expect("a guess fits its bytes");
-        if self.part == PartType::String { show_string(&text) } else { text + self.suffix }
+        if self.part == KeyType::String { show_string(&text) } else { text + self.suffix }
     }
 }
 
@@ -114,10 +112,10 @@ fn best_first_fields(key: &[u8]) -> Vec<Option<Field>> {
 fn guesses(rest: &[u8]) -> impl Iterator<Item = Field> {
     let integers = INTEGER_GUESSES.iter().filter_map(|guess| guess_integer(guess, rest));
     let uuid = rest.first_chunk().filter(|id| looks_like_uuid(id));
-    let uuid = uuid.map(|id| Field { part: PartType::Uuid, suffix: "", bytes: id.len(), doubt: 7 });
+    let uuid = uuid.map(|id| Field { part: KeyType::Uuid, suffix: "", bytes: id.len(), doubt: 7 });
     let bytes = rest.len();
     // Hexadecimal always fits, and is the last resort.
-    let hex = Field { part: PartType::Array { bytes }, suffix: "", bytes, doubt: 8 + bytes / 2 };
+    let hex = Field { part: KeyType::Array { bytes }, suffix: "", bytes, doubt: 8 + bytes / 2 };
     integers.chain(guess_string(rest)).chain(uuid).chain([hex])
 }
 
@@ -148,7 +146,7 @@ fn guess_string(rest: &[u8]) -> Option<Field> {
     let is_odd = string.is_empty() || string.contains(char::is_control);
     let doubt = if is_odd { 6 } else { 2 };
     let bytes = string.len() + STRING_END.len();
-    Some(Field { part: PartType::String, suffix: "", bytes, doubt })
+    Some(Field { part: KeyType::String, suffix: "", bytes, doubt })
 }
 
 /// Returns the string with which `rest` begins, if that has no zero bytes.
@@ -234,7 +232,7 @@ fn joined(fields: &[ParsedField]) -> Vec<u8> {
 pub(crate) fn prefixes(text: &str) -> Vec<Vec<u8>> {
     // The text may be a list of fields, or the start of one string that contains commas or looks like a number.
     let as_fields = prefix_of_fields(text);
-    let as_string = without_string_end(&escaped(text.as_bytes()));
+    let as_string = without_string_end(&string_field(text).bytes);
     as_fields.into_iter().chain([as_string]).collect()
 }
 
@@ -294,7 +292,13 @@ fn split(mut text: &str) -> Option<Vec<WrittenField>> {
 }
 
 fn string_field(string: &str) -> ParsedField {
-    ParsedField { type_name: STRING, bytes: escaped(string.as_bytes()) }
+    let mut bytes = Vec::new();
+    encode_bytes(string.as_bytes(), &mut bytes);
+    ParsedField { type_name: STRING, bytes }
+}
+
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    hex::decode(text.strip_prefix("0x")?).ok()
 }
 
 /// Encodes a field that is an integer, hexadecimal bytes or a UUID. Returns `None` for any other text.
@@ -307,12 +311,12 @@ fn parse_non_string(field: &str) -> Option<ParsedField> {
     if let Some(bytes) = parse_hex(field) {
         return Some(ParsedField { type_name: ANY_TYPES, bytes });
     }
-    Some(ParsedField { type_name: "uuid", bytes: PartType::Uuid.encode(field)? })
+    Some(ParsedField { type_name: "uuid", bytes: KeyType::Uuid.encode(field)? })
 }
 
 /// Encodes a field if it is an integer of the type with this name, one of [`INTEGERS`].
 fn parse_integer(field: &str, type_name: &'static str) -> Option<ParsedField> {
-    let part = PartType::named(type_name)?;
+    let part = KeyType::named(type_name)?;
     let digits = field.strip_suffix(suffix(type_name))?;
     let bytes = part.encode(digits)?;
     // Other spellings, such as `007` or `+7`, are strings.

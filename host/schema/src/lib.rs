@@ -14,7 +14,8 @@
 //! to a client. `$defs` has the named types.
 //!
 //! This file parses the JSON into a [`Schema`], and looks things up in it. The rest of the crate describes the
-//! HTTP API (`openapi`), and finds changes that break clients (`changes`). Stored rows have the same [`Type`] as payloads.
+//! HTTP API (`openapi`), and finds changes that break clients (`changes`). Stored rows have the same [`Type`] as payloads,
+//! and their keys have a [`KeyType`].
 //!
 //! The two sections below are a reference for the rest of the format.
 //!
@@ -67,6 +68,7 @@ pub mod description;
 mod error_classes;
 mod feeds;
 mod function_names;
+mod key_type;
 mod model;
 mod openapi;
 mod payload_kind;
@@ -89,6 +91,7 @@ pub use assemble::append;
 pub use changes::{Change, Converter, Impact, Interface};
 pub use error_classes::may_be_python_built_in;
 pub use function_names::{FunctionNames, function_name};
+pub use key_type::KeyType;
 pub use model::{
     Field, FoundTimestamp, Meaning, TIMESTAMP_DESCRIPTIONS, TimestampSearch, Type, Variant,
 };

@@ -2,11 +2,11 @@
 
 use std::cmp::{Ordering, Reverse};
 
-use quorate_schema::{Field, Type};
+use quorate_schema::{Field, KeyType, Type};
 use serde_json::value::RawValue;
 
 use super::path::{fields_of, part_names};
-use crate::key_types::PartType;
+use crate::key_types::span_of_part;
 use crate::pages::Span;
 
 /// The first byte of each [`Operand::Encoded`]. Without it, the span of the largest value would have no end.
@@ -46,20 +46,19 @@ impl Literal {
     pub(super) fn operands(&self, ty: &Type) -> Vec<Operand> {
         let text = self.text.as_str();
         let number = || Number::parse(text).map(Operand::Number);
-        let encoded =
-            |part: PartType| Some(Operand::Encoded(part, part.span_of_value(HEAD, text)?));
+        let encoded = |part: KeyType| Some(Operand::Encoded(part, span_of_part(part, HEAD, text)?));
         let string = || Some(Operand::String(text.to_owned()));
         let meanings = match FieldKind::of(ty) {
             FieldKind::Number => vec![number()],
             FieldKind::Encoded(part) => vec![encoded(part)],
             FieldKind::String | FieldKind::Unknown if self.is_quoted => vec![string()],
             // A module declares the format of a time only at the top level of a row.
-            FieldKind::String => vec![encoded(PartType::DateTime), string()],
+            FieldKind::String => vec![encoded(KeyType::DateTime), string()],
             FieldKind::Unknown => vec![
                 number(),
-                encoded(PartType::DateTime),
-                encoded(PartType::Timestamp),
-                encoded(PartType::Bool),
+                encoded(KeyType::DateTime),
+                encoded(KeyType::Timestamp),
+                encoded(KeyType::Bool),
                 string(),
             ],
             FieldKind::Enum(variants) => {
@@ -95,7 +94,7 @@ enum FieldKind<'a> {
     Number,
     String,
     /// A time, date, UUID or boolean, which is written and sorted as in a key.
-    Encoded(PartType),
+    Encoded(KeyType),
     Enum(&'a [Field]),
     /// The module does not describe the type, as for an enum with `#[serde(tag)]`. The JSON of each row decides.
     Unknown,
@@ -114,10 +113,10 @@ impl<'a> FieldKind<'a> {
             Some("any") => Self::Unknown,
             Some("null") => Self::Null,
             Some("f32" | "f64" | "decimal") => Self::Number,
-            Some(name) => match PartType::named(name) {
-                Some(PartType::Unsigned { .. } | PartType::Signed { .. }) => Self::Number,
+            Some(name) => match KeyType::named(name) {
+                Some(KeyType::Unsigned { .. } | KeyType::Signed { .. }) => Self::Number,
                 // A row has its bytes in base64, and a list shows them so.
-                Some(PartType::String | PartType::Bytes) | None => Self::String,
+                Some(KeyType::String | KeyType::Bytes) | None => Self::String,
                 Some(part) => Self::Encoded(part),
             },
         }
@@ -129,7 +128,7 @@ pub(super) enum Operand {
     Number(Number),
     String(String),
     /// Equals each value whose encoding as a key lies in the span. A day thus equals all its times.
-    Encoded(PartType, Span),
+    Encoded(KeyType, Span),
     /// Equals the variant with one of these names, whatever its content.
     Variant(Vec<String>),
     /// Equals each value except null.
@@ -151,7 +150,7 @@ impl Operand {
             Self::Number(number) => Some(Number::parse(text)?.cmp(number)),
             Self::String(other) => Some(string.as_ref()?.cmp(other)),
             // A string of digits is not a timestamp, which is always stored as a number.
-            Self::Encoded(PartType::Timestamp, _) if is_string => None,
+            Self::Encoded(KeyType::Timestamp, _) if is_string => None,
             Self::Encoded(part, Span { start, end }) => {
                 let encoded = [HEAD, &part.encode(text)?].concat();
                 Some(if encoded < *start {
