@@ -1,8 +1,7 @@
 //! Makes up rows of a collection from its description, for experiments with rows that do not exist yet.
 
 use quorate_core::state::Fault;
-use quorate_layout::key::{encode_bytes, flip_sign};
-use quorate_schema::{Field, Type};
+use quorate_schema::{Field, KeyType, Type};
 use serde_json::{Map, Value, json};
 
 use crate::change::DataPath;
@@ -54,34 +53,25 @@ pub(crate) fn row(
     Ok(stored.map(|stored| ([collection.rows_prefix(), key].concat(), stored.into())))
 }
 
-/// Encodes a key with parts of these types (protocol/layout/src/key.rs). `number` is from 1 to 26.
+/// Encodes a key with parts of these types. `number` is from 1 to 26.
 pub(crate) fn key(types: &[String], number: u8) -> Option<Vec<u8>> {
+    let letter = b'a' + number - 1;
     let mut key = Vec::new();
     for name in types {
-        let (bytes, is_signed) = match name.as_str() {
-            "string" | "bytes" => {
-                encode_bytes(&[b'a' + number - 1], &mut key);
-                continue;
+        let part = KeyType::named(name)?;
+        let text = match part {
+            KeyType::String => char::from(letter).to_string(),
+            KeyType::Bytes => format!("0x{letter:02x}"),
+            KeyType::Array { bytes } => format!("0x{number:0digits$x}", digits = 2 * bytes),
+            KeyType::Bool => (!number.is_multiple_of(2)).to_string(),
+            KeyType::Uuid => format!("00000000-0000-0000-0000-{number:012x}"),
+            KeyType::Date => format!("0001-01-{number:02}"),
+            KeyType::DateTime => format!("1970-01-01T00:00:00.{number:09}Z"),
+            KeyType::Unsigned { .. } | KeyType::Signed { .. } | KeyType::Timestamp => {
+                number.to_string()
             }
-            "bool" => {
-                key.push(number % 2);
-                continue;
-            }
-            "uuid" => (16, false),
-            "timestamp" => (8, false),
-            "date" => (4, true),
-            "date-time" => (12, true),
-            other => match other.strip_prefix("array-") {
-                Some(length) => (length.parse().ok()?, false),
-                None => (other.get(1..)?.parse::<usize>().ok()? / 8, other.starts_with('i')),
-            },
         };
-        let mut part = vec![0; bytes];
-        *part.last_mut()? = number;
-        if is_signed {
-            flip_sign(&mut part);
-        }
-        key.extend(part);
+        key.extend(part.encode(&text)?);
     }
     Some(key)
 }

@@ -10,9 +10,10 @@
 use quorate_core::keys;
 use quorate_core::library::stored_place;
 use quorate_core::state::{Fault, StateView};
-use quorate_layout::key::{decode_bytes, flip_sign, stored_key};
+use quorate_layout::key::stored_key;
 use quorate_layout::names::MOVED;
 use quorate_layout::place::{Place, key_hash, partition_of_hash};
+use quorate_schema::KeyType;
 
 use crate::check::Check;
 use crate::comparison::Comparison;
@@ -66,28 +67,7 @@ fn forward(state: &dyn StateView, collection: &str, id: &str) -> Result<Option<u
 /// Returns the id in a key of the state, as the text that is hashed. `None` if the key has a different type.
 fn id_in(rows: &Collection, state_key: &[u8]) -> Option<String> {
     let [key_type] = rows.key.as_deref()? else { return None };
-    id_text(key_type, rows.row_key(state_key))
-}
-
-fn id_text(key_type: &str, mut encoded: &[u8]) -> Option<String> {
-    if key_type == "string" {
-        return String::from_utf8(decode_bytes(&mut encoded)?).ok();
-    }
-    if !(1..=16).contains(&encoded.len()) {
-        return None;
-    }
-    let mut bytes = [0; 16];
-    bytes[..encoded.len()].copy_from_slice(encoded);
-    let unused_bits = 8 * (16 - encoded.len());
-    if key_type == "uuid" {
-        let digits = format!("{:032x}", u128::from_be_bytes(bytes));
-        Some([0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-"))
-    } else if key_type.starts_with('i') {
-        flip_sign(&mut bytes);
-        Some((i128::from_be_bytes(bytes) >> unused_bits).to_string())
-    } else {
-        Some((u128::from_be_bytes(bytes) >> unused_bits).to_string())
-    }
+    KeyType::named(key_type)?.decode(&mut rows.row_key(state_key))
 }
 
 fn objection(collection: &str, id: &str, hash: u32, place: &Place) -> Objection {
