@@ -76,6 +76,7 @@ pub mod reader;
 mod reading;
 mod remedy;
 mod round_trip;
+mod row_maker;
 mod rows;
 mod samples;
 mod step_lengths;

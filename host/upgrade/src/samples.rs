@@ -1,22 +1,18 @@
 //! Makes up rows of a collection from its description, for experiments with rows that do not exist yet.
 
 use quorate_core::state::Fault;
-use quorate_schema::{Field, KeyType, Type};
-use serde_json::{Map, Value, json};
+use quorate_schema::{KeyType, Type};
 
 use crate::change::DataPath;
 use crate::description::Collection;
 use crate::entries::Entry;
 use crate::json::to_row;
+use crate::row_maker::{BARE_ROUND, RowValues, make_row};
 use crate::version::Side;
 
 /// A collection has a row for each variant of its largest enum, within these limits.
-const ROUNDS_MIN: usize = 4;
+const ROUNDS_MIN: usize = BARE_ROUND + 1;
 const ROUNDS_MAX: usize = 32;
-
-/// The numbers are odd and not small, so that a conversion shows if it divides them, and can subtract from them.
-const FIRST_NUMBER: usize = 1999;
-const UUID: &str = "3f2a5c1e-7b4d-4e69-8a10-92c4d6e8f0b1";
 
 /// Returns the number of different rows that show all variants of `collection`.
 pub(crate) fn rounds(collection: &Collection) -> usize {
@@ -47,8 +43,7 @@ pub(crate) fn row(
     if module.show_key(collection, &key)?.is_none() {
         return Ok(None);
     }
-    let mut maker = Maker { collection, round, largest, parts: 0 };
-    let value = maker.value(&collection.value, &collection.name);
+    let value = make_row(collection, &collection.value, round, RowValues::Distinct { largest });
     let stored = side.rewrite_one(&to_row(collection.version(), &value))?;
     Ok(stored.map(|stored| ([collection.rows_prefix(), key].concat(), stored.into())))
 }
@@ -74,85 +69,4 @@ pub(crate) fn key(types: &[String], number: u8) -> Option<Vec<u8>> {
         key.extend(part.encode(&text)?);
     }
     Some(key)
-}
-
-struct Maker<'a> {
-    collection: &'a Collection,
-    round: usize,
-    largest: &'a [DataPath],
-    /// Counts the parts so far, so that two fields get different values.
-    parts: usize,
-}
-
-impl Maker<'_> {
-    fn value(&mut self, value_type: &Type, path: &str) -> Value {
-        self.parts += 1;
-        let choice = self.round + self.parts;
-        match value_type {
-            Type::Null => Value::Null,
-            Type::Boolean => json!(choice.is_multiple_of(2)),
-            Type::Optional(_) if self.leaves_out() => Value::Null,
-            Type::Optional(inner) => self.value(inner, path),
-            Type::List(item) => json!([self.value(item, path), self.value(item, path)]),
-            Type::Tuple(parts) => parts.iter().map(|part| self.value(part, path)).collect(),
-            Type::Object(fields) => self.object(fields, path),
-            Type::Map(key, value) => {
-                let key = match self.value(key, "") {
-                    Value::String(text) => text,
-                    other => other.to_string(),
-                };
-                json!({ key: self.value(value, &format!("{path}.*")) })
-            }
-            Type::Enum(variants) if !variants.is_empty() => {
-                let Field { name, ty, .. } = &variants[self.round % variants.len()];
-                match ty {
-                    Type::Null => json!(name),
-                    content => json!({ name: self.value(content, &format!("{path}.{name}")) }),
-                }
-            }
-            Type::OneOf(variants) if !variants.is_empty() => {
-                self.value(&variants[self.round % variants.len()].ty, path)
-            }
-            scalar => self.scalar(scalar.scalar_name().unwrap_or("any"), path),
-        }
-    }
-
-    /// The first rounds have all optional values, with both choices of a boolean.
-    fn leaves_out(&self) -> bool {
-        self.round == ROUNDS_MIN - 1
-    }
-
-    fn object(&mut self, fields: &[Field], path: &str) -> Value {
-        let mut object = Map::new();
-        for field in fields {
-            if field.is_required || !self.leaves_out() {
-                let value = self.value(&field.ty, &format!("{path}.{}", field.name));
-                object.insert(field.name.clone(), value);
-            }
-        }
-        Value::Object(object)
-    }
-
-    fn scalar(&self, name: &str, path: &str) -> Value {
-        let number = FIRST_NUMBER + 2 * (self.parts + self.round);
-        let field =
-            path.strip_prefix(&self.collection.name).unwrap_or(path).trim_start_matches('.');
-        match self.collection.formats.get(field).map_or(name, String::as_str) {
-            "uuid" => json!(UUID),
-            "date" => json!("2031-03-14"),
-            "date-time" => json!("2031-03-14T15:09:26.535Z"),
-            "decimal" => json!(format!("{number}.99")),
-            "timestamp" => json!(1_931_267_366_535_897_u64),
-            "char" => json!("é"),
-            "bytes" => json!("AQID"),
-            "f32" | "f64" => json!(number as f64 + 0.125),
-            _ => match self.collection.range_at(path, name) {
-                Some(range) if self.largest.iter().any(|widened| widened == path) => {
-                    json!(range.end())
-                }
-                Some(range) => json!((number as i128).clamp(*range.start(), *range.end())),
-                None => json!(format!(" Café No. {number} ")),
-            },
-        }
-    }
 }
