@@ -279,7 +279,7 @@ fn visit_type(path: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
 /// Returns the types directly inside a type. Does not follow names.
 fn children(ty: &Type) -> Vec<&Type> {
     match ty {
-        Type::List(item) | Type::Map(_, item) => vec![item],
+        Type::List(item, _) | Type::Map(_, item) => vec![item],
         Type::Tuple(items) | Type::All(items) => items.iter().collect(),
         Type::Object(fields) => fields.iter().map(|field| &field.ty).collect(),
         Type::OneOf(variants) => variants.iter().map(|variant| &variant.ty).collect(),
@@ -289,7 +289,7 @@ fn children(ty: &Type) -> Vec<&Type> {
 
 /// Returns true for an integer that may be too large for a `number` of JavaScript.
 fn is_wide(ty: &Type) -> bool {
-    matches!(ty, Type::Integer { min, max } if *min < -SAFE_INTEGER_MAX || *max > SAFE_INTEGER_MAX)
+    matches!(ty, Type::Integer { min, max, .. } if *min < -SAFE_INTEGER_MAX || *max > SAFE_INTEGER_MAX)
 }
 
 #[cfg(test)]

@@ -145,12 +145,14 @@ impl<'a> PythonTypes<'a> {
             Type::Any | Type::Optional(_) | Type::Enum(_) => "Any".to_owned(),
             Type::Null => "None".to_owned(),
             Type::Boolean => "bool".to_owned(),
-            Type::Integer { min, max } if min == max => format!("Literal[{min}]"),
+            Type::Integer { min, max, .. } if min == max => format!("Literal[{min}]"),
             Type::Integer { .. } => "int".to_owned(),
-            Type::Number => "float".to_owned(),
-            Type::Text => "str".to_owned(),
+            Type::Number(_) => "float".to_owned(),
+            Type::Text(_) => "str".to_owned(),
             Type::Constant(text) => format!("Literal[{}]", single_quoted(text)),
-            Type::List(item) => format!("list[{}]", self.inline(item, &format!("{name_hint}Item"))),
+            Type::List(item, _) => {
+                format!("list[{}]", self.inline(item, &format!("{name_hint}Item")))
+            }
             Type::Tuple(items) => self.tuple(items, &format!("{name_hint}Item")),
             Type::Map(_, value) => {
                 format!("dict[str, {}]", self.inline(value, &format!("{name_hint}Value")))

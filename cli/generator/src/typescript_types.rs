@@ -76,11 +76,11 @@ impl TypeScriptTypes<'_> {
             Type::Null => "null".to_owned(),
             Type::Boolean => "boolean".to_owned(),
             Type::Integer { .. } if is_wide(ty) => "bigint".to_owned(),
-            Type::Integer { min, max } if min == max => min.to_string(),
-            Type::Integer { .. } | Type::Number => "number".to_owned(),
-            Type::Text => "string".to_owned(),
+            Type::Integer { min, max, .. } if min == max => min.to_string(),
+            Type::Integer { .. } | Type::Number(_) => "number".to_owned(),
+            Type::Text(_) => "string".to_owned(),
             Type::Constant(text) => quoted(text),
-            Type::List(item) => format!("Array<{}>", self.inline(item)),
+            Type::List(item, _) => format!("Array<{}>", self.inline(item)),
             Type::Tuple(items) => {
                 let items: Vec<String> = items.iter().map(|item| self.inline(item)).collect();
                 format!("[{}]", items.join(", "))

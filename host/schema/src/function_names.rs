@@ -157,7 +157,7 @@ fn encode_examples<E>(
     function: &Operation<'_>,
     encode: &mut impl FnMut(&str) -> Result<Option<Vec<u8>>, E>,
 ) -> Result<ExamplePayloads, E> {
-    let examples = Examples::of(&function.variant.schema, &schema.document["$defs"]);
+    let examples = Examples::of(schema, &function.variant.ty);
     let mut payloads = Vec::new();
     for example in examples.values.iter().take(EXAMPLES_PER_FUNCTION) {
         if let Some(payload) = encode(&example.to_string())? {

@@ -93,7 +93,8 @@ pub use error_classes::may_be_python_built_in;
 pub use function_names::{FunctionNames, function_name};
 pub use key_type::KeyType;
 pub use model::{
-    Field, FoundTimestamp, Meaning, TIMESTAMP_DESCRIPTIONS, TimestampSearch, Type, Variant,
+    Field, Format, FoundTimestamp, Length, Meaning, TIMESTAMP_DESCRIPTIONS, TextRules,
+    TimestampSearch, Type, Variant,
 };
 pub use payload_kind::{CALL_KINDS, kind_name, result_kind};
 pub use per_partition::PartitionProblem;

@@ -23,12 +23,14 @@ pub enum Type {
     Integer {
         min: i128,
         max: i128,
+        /// True for `usize` and `isize`. Clients allow 64 bits for them, but a module has only 32.
+        is_usize: bool,
     },
-    Number,
-    Text,
+    Number(Format),
+    Text(TextRules),
     /// Exactly this string.
     Constant(String),
-    List(Box<Type>),
+    List(Box<Type>, Length),
     Tuple(Vec<Type>),
     /// An object with any keys. The first type is that of the keys, and the second that of the values.
     Map(Box<Type>, Box<Type>),
@@ -58,6 +60,46 @@ impl Type {
             other => other,
         }
     }
+}
+
+/// The rules for a string of a payload. A stored type has none.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct TextRules {
+    pub format: Format,
+    pub length: Length,
+    /// The valid values that the author has listed.
+    pub examples: Option<Vec<Value>>,
+}
+
+/// The meaning of a string or a number.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Format {
+    #[default]
+    Plain,
+    /// A number with 32 bits.
+    Float,
+    Decimal,
+    /// A string with any other regular expression.
+    Pattern,
+    Base64,
+    Uuid,
+    Date,
+    DateTime,
+    /// A date and time without an offset.
+    LocalDateTime,
+    Time,
+    Duration,
+    Ipv4,
+    Ipv6,
+    Uri,
+    Email,
+}
+
+/// The allowed number of items or characters.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Length {
+    pub min: u64,
+    pub max: Option<u64>,
 }
 
 /// Field of an object, or variant of a [`Type::Enum`].

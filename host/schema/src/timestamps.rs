@@ -52,7 +52,7 @@ impl Schema {
             Type::Named(name) => {
                 self.types.get(name).map_or(Meaning::Other, |named| Meaning::Alias(&named.ty))
             }
-            Type::Integer { .. } | Type::Number => Meaning::Number,
+            Type::Integer { .. } | Type::Number(_) => Meaning::Number,
             _ => Meaning::Other,
         }
     }

@@ -1,4 +1,4 @@
-//! Parses JSON Schema into [`Type`], a small model that the rest of the crate compares and turns into clients.
+//! Parses JSON Schema into [`Type`], from which tools make clients, comparisons and example values.
 //!
 //! For example, `{"type":"array","items":{"type":"string"}}` becomes `List(Text)`. The model covers the forms that
 //! schemars and the TypeScript library write. Keywords that begin with `x-` are Quorate's own, and `lib.rs` lists them.
@@ -10,7 +10,10 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value};
 
-use crate::{Error, Field, Operation, Type, Variant, items, references};
+use crate::{Error, Field, Format, Length, Operation, TextRules, Type, Variant, items, references};
+
+/// The pattern with which schemars describes a decimal begins like this.
+const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?";
 
 /// A named type.
 #[derive(Debug, Clone, PartialEq)]
@@ -169,8 +172,8 @@ fn constant_type(value: &Value) -> Type {
         Value::Null => Type::Null,
         Value::Bool(_) => Type::Boolean,
         Value::Number(number) => match number.as_i128() {
-            Some(integer) => Type::Integer { min: integer, max: integer },
-            None => Type::Number,
+            Some(integer) => Type::Integer { min: integer, max: integer, is_usize: false },
+            None => Type::Number(Format::Plain),
         },
     };
     // For a constant such as `5` or `true`, a default client accepts any value, and only an exact one uses its type.
@@ -213,16 +216,49 @@ fn basic_type(name: &str, keywords: &Map<String, Value>) -> Type {
         "null" => Type::Null,
         "boolean" => Type::Boolean,
         "integer" => integer(keywords),
-        "number" => Type::Number,
-        "string" => Type::Text,
+        "number" => Type::Number(format(keywords)),
+        "string" => Type::Text(TextRules {
+            format: format(keywords),
+            length: length(keywords, "minLength", "maxLength"),
+            examples: keywords.get("examples").and_then(Value::as_array).cloned(),
+        }),
         "array" => array(keywords),
         "object" => object(keywords),
         _ => Type::Any,
     }
 }
 
+fn format(keywords: &Map<String, Value>) -> Format {
+    let text = |keyword: &str| keywords.get(keyword).and_then(Value::as_str);
+    match text("format").unwrap_or_default() {
+        "uuid" => Format::Uuid,
+        "date" => Format::Date,
+        "date-time" => Format::DateTime,
+        "partial-date-time" => Format::LocalDateTime,
+        "time" | "partial-time" => Format::Time,
+        "duration" => Format::Duration,
+        "ip" | "ipv4" => Format::Ipv4,
+        "ipv6" => Format::Ipv6,
+        "uri" => Format::Uri,
+        "email" => Format::Email,
+        "float" => Format::Float,
+        _ if text("contentEncoding") == Some("base64") => Format::Base64,
+        _ => match text("pattern") {
+            Some(pattern) if pattern.starts_with(DECIMAL_PATTERN) => Format::Decimal,
+            Some(_) => Format::Pattern,
+            None => Format::Plain,
+        },
+    }
+}
+
+/// `min` and `max` are keywords, such as `minItems`.
+fn length(keywords: &Map<String, Value>, min: &str, max: &str) -> Length {
+    let bound = |keyword: &str| keywords.get(keyword).and_then(Value::as_u64);
+    Length { min: bound(min).unwrap_or(0), max: bound(max) }
+}
+
 /// Returns the range of the `format`, such as `uint32`, narrowed by `minimum` and `maximum`.
-pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
+fn integer(keywords: &Map<String, Value>) -> Type {
     let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default();
     let (mut min, mut max) = range_of_format(format).into_inner();
 
@@ -233,7 +269,7 @@ pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
     if let Some(maximum) = bound("maximum") {
         max = max.min(maximum);
     }
-    Type::Integer { min, max }
+    Type::Integer { min, max, is_usize: matches!(format, "uint" | "int") }
 }
 
 /// Returns the values of an integer format: `0..=255` for `uint8`, and `-128..=127` for `int8`.
@@ -258,10 +294,8 @@ fn array(keywords: &Map<String, Value>) -> Type {
     if let Some(Value::Array(tuple_items)) = keywords.get("prefixItems") {
         return Type::Tuple(tuple_items.iter().map(parse).collect());
     }
-    match keywords.get("items") {
-        Some(item) => Type::List(Box::new(parse(item))),
-        None => Type::List(Box::new(Type::Any)),
-    }
+    let item = keywords.get("items").map_or(Type::Any, parse);
+    Type::List(Box::new(item), length(keywords, "minItems", "maxItems"))
 }
 
 fn object(keywords: &Map<String, Value>) -> Type {
@@ -298,7 +332,13 @@ fn other_keys(keywords: &Map<String, Value>) -> Option<Type> {
     if value_schema == false {
         return None;
     }
-    Some(Type::Map(Box::new(Type::Text), Box::new(parse(value_schema))))
+    let key = match keywords.get("propertyNames") {
+        Some(names) => parse(names),
+        // schemars describes integer keys with a pattern.
+        None if patterns.is_some() => integer(&Map::new()),
+        None => Type::Text(TextRules::default()),
+    };
+    Some(Type::Map(Box::new(key), Box::new(parse(value_schema))))
 }
 
 /// Returns the description, without the brackets of links in Rust's documentation.

@@ -130,7 +130,7 @@ fn column(field: &Field) -> Column {
 fn type_name(value_type: &Type) -> String {
     match value_type {
         Type::Optional(inner) => optional(&type_name(inner)),
-        Type::List(item) => format!("list of {}", type_name(item)),
+        Type::List(item, _) => format!("list of {}", type_name(item)),
         Type::Map(..) => "map".to_owned(),
         Type::Tuple(_) => "tuple".to_owned(),
         Type::Object(_) => "object".to_owned(),

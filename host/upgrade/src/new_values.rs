@@ -160,7 +160,7 @@ fn compare(new: &Type, old: &Type, path: &str) -> Option<Vec<NewValue>> {
         (Type::Enum(new), Type::Enum(old)) => compare_members(new, old, path, |_, name| {
             NewValue::new(path, NewValueKind::Variant(name.to_owned()))
         }),
-        (Type::List(new), Type::List(old)) => find(new, old, path),
+        (Type::List(new, _), Type::List(old, _)) => find(new, old, path),
         (Type::Tuple(new), Type::Tuple(old)) if new.len() == old.len() => {
             new.iter().zip(old).flat_map(|(new, old)| find(new, old, path)).collect()
         }
@@ -212,7 +212,7 @@ fn compare_members(
 
 /// Returns true if `old` reads each value of the scalar `new` unchanged.
 fn fits(new: &Type, old: &Type) -> bool {
-    if let (Type::Enum(variants), Type::Text) = (new, old) {
+    if let (Type::Enum(variants), Type::Text(_)) = (new, old) {
         return variants.iter().all(|variant| variant.ty == Type::Null);
     }
     let (Some(new), Some(old)) = (new.scalar_name(), old.scalar_name()) else { return false };

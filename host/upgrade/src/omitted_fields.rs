@@ -163,7 +163,7 @@ fn required(value_type: &Type) -> &Type {
 
 fn type_of_item(value_type: &Type, index: usize) -> Option<&Type> {
     match required(value_type) {
-        Type::List(item) => Some(item),
+        Type::List(item, _) => Some(item),
         Type::Tuple(items) => items.get(index),
         _ => None,
     }
@@ -187,7 +187,7 @@ fn candidates(field_type: &Type) -> Vec<Value> {
             without_content.map(|variant| Value::from(variant.name.as_str())).collect()
         }
         Type::Optional(_) => vec![Value::Null],
-        Type::List(_) => vec![json!([])],
+        Type::List(..) => vec![json!([])],
         Type::Map(..) | Type::Object(_) => vec![json!({})],
         Type::Boolean => vec![json!(false), json!(true)],
         Type::Named(name) if is_number(name) => {

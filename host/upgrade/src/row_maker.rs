@@ -86,10 +86,10 @@ impl RowMaker<'_> {
                 };
                 if is_absent { Value::Null } else { self.value(inner, path, model) }
             }
-            (Type::List(item), Some(Value::Array(items))) => {
+            (Type::List(item, _), Some(Value::Array(items))) => {
                 items.iter().map(|model| self.value(item, path, Some(model))).collect()
             }
-            (Type::List(item), _) => {
+            (Type::List(item, _), _) => {
                 let length = if self.is_distinct { 2 } else { [1, 0, 2, 3][self.choose(4)] };
                 (0..length).map(|_| self.value(item, path, None)).collect()
             }
@@ -189,7 +189,7 @@ impl RowMaker<'_> {
             Type::Null => value.is_null(),
             Type::Boolean => value.is_boolean(),
             Type::Optional(inner) => value.is_null() || self.fits(inner, path, value),
-            Type::List(_) | Type::Tuple(_) => value.is_array(),
+            Type::List(..) | Type::Tuple(_) => value.is_array(),
             Type::Object(_) | Type::Map(..) => value.is_object(),
             Type::Enum(variants) => variant_of(variants, value).is_some(),
             Type::OneOf(variants) => {

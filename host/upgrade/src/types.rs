@@ -35,7 +35,7 @@ fn by_position(old: &Type, new: &Type, path: &str, found: &mut Vec<Finding>) {
             members_by_position(old, new, path, found);
         }
         (Type::Enum(old), Type::Enum(new)) => members_by_position(old, new, path, found),
-        (Type::Optional(old), Type::Optional(new)) | (Type::List(old), Type::List(new)) => {
+        (Type::Optional(old), Type::Optional(new)) | (Type::List(old, _), Type::List(new, _)) => {
             by_position(old, new, path, found);
         }
         (Type::Map(old_key, old_value), Type::Map(new_key, new_value)) => {
@@ -78,7 +78,7 @@ fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) 
     }
     for old in old.alternatives() {
         match old {
-            Type::List(item) => by_name(item, &item_types(&readers, None), path, found),
+            Type::List(item, _) => by_name(item, &item_types(&readers, None), path, found),
             Type::Tuple(items) => {
                 for (index, item) in items.iter().enumerate() {
                     by_name(item, &item_types(&readers, Some(index)), path, found);
@@ -175,7 +175,7 @@ fn item_types<'a>(readers: &[&'a Type], index: Option<usize>) -> Vec<&'a Type> {
     let mut types: Vec<&'a Type> = Vec::new();
     for &reader in readers {
         match (reader, index) {
-            (Type::List(item), _) => types.push(item),
+            (Type::List(item, _), _) => types.push(item),
             (Type::Tuple(items), Some(index)) if index < items.len() => types.push(&items[index]),
             (Type::Tuple(items), None) => types.extend(items),
             _ => {}
@@ -222,7 +222,7 @@ fn are_different_tags(one: &Field, other: &Field) -> bool {
 fn summary(value_type: &Type) -> String {
     match value_type {
         Type::Optional(inner) => format!("optional {}", summary(inner)),
-        Type::List(inner) => format!("list of {}", summary(inner)),
+        Type::List(inner, _) => format!("list of {}", summary(inner)),
         Type::Map(..) => "map".to_owned(),
         Type::Tuple(items) => format!("tuple of {}", items.len()),
         Type::Object(fields) => format!("{} fields", fields.len()),

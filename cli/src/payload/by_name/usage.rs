@@ -54,14 +54,14 @@ pub(super) fn placeholder(schema: &Schema, ty: &Type) -> String {
     match schema.resolve(ty) {
         Type::Null => "null".to_owned(),
         Type::Boolean => "true|false".to_owned(),
-        Type::Integer { .. } | Type::Number => "NUMBER".to_owned(),
-        Type::Text => "TEXT".to_owned(),
+        Type::Integer { .. } | Type::Number(_) => "NUMBER".to_owned(),
+        Type::Text(_) => "TEXT".to_owned(),
         Type::Constant(text) => text.clone(),
         Type::OneOf(variants) => placeholder_of_variants(schema, variants),
         Type::Any
         | Type::Optional(_)
         | Type::Enum(_)
-        | Type::List(_)
+        | Type::List(..)
         | Type::Tuple(_)
         | Type::Map(..)
         | Type::Object(_)

@@ -23,19 +23,19 @@ pub(super) fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<
         return Some(raw_json(&()));
     }
     match schema.resolve(ty) {
-        Type::Text => Some(raw_json(text)),
+        Type::Text(_) => Some(raw_json(text)),
         Type::Constant(constant) if constant == text => Some(raw_json(text)),
         Type::Constant(_) | Type::Null => None,
         Type::Boolean => text.parse::<bool>().ok().map(|value| raw_json(&value)),
-        Type::Integer { min, max } => parse_integer(text, *min, *max),
-        Type::Number => parse_json(text, |first| first == '-' || first.is_ascii_digit()),
+        Type::Integer { min, max, .. } => parse_integer(text, *min, *max),
+        Type::Number(_) => parse_json(text, |first| first == '-' || first.is_ascii_digit()),
         Type::OneOf(variants) => {
             variants.iter().find_map(|variant| parse_value(schema, &variant.ty, text))
         }
         Type::Any | Type::Optional(_) | Type::Enum(_) | Type::Named(_) | Type::All(_) => {
             serde_json::from_str(text).ok()
         }
-        Type::List(_) | Type::Tuple(_) => parse_json(text, |first| first == '['),
+        Type::List(..) | Type::Tuple(_) => parse_json(text, |first| first == '['),
         Type::Map(..) | Type::Object(_) => parse_json(text, |first| first == '{'),
     }
 }
@@ -90,12 +90,15 @@ mod tests {
     fn numbers_keep_all_their_digits() {
         let schema = schema_of(KV);
         // Any range beyond 64 bits stands for an integer of 128 bits.
-        let wide = Type::Integer { min: -(1 << 125), max: 1 << 125 };
+        let wide = Type::Integer { min: -(1 << 125), max: 1 << 125, is_usize: false };
         for (ty, text) in [
             (&wide, i128::MIN.to_string()),
             (&wide, u128::MAX.to_string()),
-            (&Type::List(Box::new(wide.clone())), "[18455751272964304953]".to_owned()),
-            (&Type::Number, "0.30000000000000000001".to_owned()),
+            (
+                &Type::List(Box::new(wide.clone()), Default::default()),
+                "[18455751272964304953]".to_owned(),
+            ),
+            (&Type::Number(Default::default()), "0.30000000000000000001".to_owned()),
         ] {
             assert_eq!(parse_value(&schema, ty, &text).expect("it is valid").get(), text);
         }

@@ -133,9 +133,9 @@ fn field_of_unknown_type_is_compared_by_its_json() {
 
 #[test]
 fn row_without_fields_is_called_value() {
-    assert!(holds(&Type::Text, "\"ann\"", "value=ann"));
+    assert!(holds(&Type::Text(Default::default()), "\"ann\"", "value=ann"));
     assert!(!holds(&Type::Named("u8".to_owned()), "7", "value>7"));
-    let problem = Condition::new(&Type::Text, "name=ann").unwrap_err();
+    let problem = Condition::new(&Type::Text(Default::default()), "name=ann").unwrap_err();
     assert_eq!(problem, "there is no field name; the fields are: value");
 }
 

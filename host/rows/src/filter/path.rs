@@ -69,8 +69,8 @@ impl<'a> TypedPath<'a> {
                 Type::Tuple(items) => {
                     parts.extend(position.and_then(|position| items.get(position)).map(named));
                 }
-                Type::List(item) if position.is_some() => parts.push(named(item)),
-                Type::List(item) => {
+                Type::List(item, _) if position.is_some() => parts.push(named(item)),
+                Type::List(item, _) => {
                     parts.extend(Self { path: self.path.clone(), ty: item }.step(name));
                 }
                 Type::Map(_, value) => parts.push(named(value)),
@@ -87,7 +87,7 @@ pub(super) fn element_types(ty: &Type) -> Vec<&Type> {
     let mut types = Vec::new();
     for alternative in ty.alternatives() {
         match alternative {
-            Type::List(item) => types.extend(element_types(item)),
+            Type::List(item, _) => types.extend(element_types(item)),
             other => types.push(other),
         }
     }

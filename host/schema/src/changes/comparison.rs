@@ -155,15 +155,15 @@ impl<'a> Comparison<'a> {
             (Type::Object(fields), Type::Map(_, value)) => {
                 worst(fields.iter().map(|field| compare(&field.ty, value)))
             }
-            (Type::List(sent), Type::List(received))
+            (Type::List(sent, _), Type::List(received, _))
             | (Type::Map(_, sent), Type::Map(_, received)) => compare(sent, received),
             (Type::Tuple(sent), Type::Tuple(received)) if sent.len() == received.len() => {
                 worst(sent.iter().zip(received).map(|(sent, received)| compare(sent, received)))
             }
-            (Type::Tuple(items), Type::List(list_item)) => {
+            (Type::Tuple(items), Type::List(list_item, _)) => {
                 worst(items.iter().map(|item| compare(item, list_item)))
             }
-            (Type::Integer { min, max }, Type::Integer { min: lowest, max: highest }) => {
+            (Type::Integer { min, max, .. }, Type::Integer { min: lowest, max: highest, .. }) => {
                 if min >= lowest && max <= highest {
                     return None;
                 }
@@ -173,7 +173,9 @@ impl<'a> Comparison<'a> {
                 };
                 Some(Mismatch::breaks(format!("is now {new_range}")))
             }
-            (Type::Integer { .. }, Type::Number) | (Type::Constant(_), Type::Text) => None,
+            // Only the round trip can tell whether a different format refuses a value.
+            (Type::Integer { .. } | Type::Number(_), Type::Number(_))
+            | (Type::Constant(_) | Type::Text(_), Type::Text(_)) => None,
             _ if sent == received => None,
             _ => Some(self.different_type(sent, received)),
         }
@@ -337,10 +339,10 @@ fn describe(ty: &Type) -> String {
         Type::Null => "null".to_owned(),
         Type::Boolean => "true or false".to_owned(),
         Type::Integer { .. } => "integer".to_owned(),
-        Type::Number => "number".to_owned(),
-        Type::Text => "text".to_owned(),
+        Type::Number(_) => "number".to_owned(),
+        Type::Text(_) => "text".to_owned(),
         Type::Constant(text) => format!("`{text}`"),
-        Type::List(_) | Type::Tuple(_) => "list".to_owned(),
+        Type::List(..) | Type::Tuple(_) => "list".to_owned(),
         Type::Map(..) | Type::Object(_) => "object".to_owned(),
         Type::Named(name) => name.clone(),
         // A type with `#[serde(flatten)]` is described without its flattened parts.

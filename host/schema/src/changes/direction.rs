@@ -71,7 +71,7 @@ impl<'a> Direction<'a> {
 
         let mut pairs = Vec::new();
         for (position, sent) in sent_variants.into_iter().enumerate() {
-            let round_trip = RoundTrip::run(self, kind, &sent.variant.schema);
+            let round_trip = RoundTrip::run(self, kind, &sent.variant.ty);
             match find_counterpart(kind, sent.name, &received_variants, &round_trip) {
                 Some(received_position) => {
                     let received = received_variants[received_position];
@@ -104,9 +104,9 @@ impl<'a> Direction<'a> {
         let noun = kind_name(kind);
         let sent_schema = self.sender.payload_schema(kind);
         let received_schema = self.receiver.payload_schema(kind);
-        let round_trip = RoundTrip::run(self, kind, sent_schema);
-
         let sent_type = self.sender.payload_type(kind);
+        let round_trip = RoundTrip::run(self, kind, sent_type);
+
         let received_type = self.receiver.payload_type(kind);
         let from_schemas = self.comparison.check(sent_type, received_type);
         let mut finding = judge(kind, from_schemas, &round_trip);

@@ -4,7 +4,6 @@
 //! ones. They also keep their bytes while they wait, so clients of the new module receive requests of the old module.
 
 use quorate_core::module::PayloadKind::Request;
-use serde_json::Value;
 
 use super::direction::Direction;
 use super::round_trip::RoundTrip;
@@ -47,7 +46,7 @@ fn compare_waiting(direction: &Direction<'_>, changes: &mut Changes) {
     if old_kinds.is_empty() || new_kinds.is_empty() {
         let from_schemas =
             direction.comparison.check(old.payload_type(Request), new.payload_type(Request));
-        changes.add(WAITING, "", judge(direction, old.payload_schema(Request), from_schemas));
+        changes.add(WAITING, "", judge(direction, old.payload_type(Request), from_schemas));
         return;
     }
     for kind in old_kinds {
@@ -58,19 +57,15 @@ fn compare_waiting(direction: &Direction<'_>, changes: &mut Changes) {
         };
         let contents = kind.argument.zip(kept.argument);
         let from_schemas = contents.and_then(|(old, new)| direction.comparison.check(old, new));
-        changes.add(WAITING, kind.name, judge(direction, &kind.variant.schema, from_schemas));
+        changes.add(WAITING, kind.name, judge(direction, &kind.variant.ty, from_schemas));
     }
 }
 
-/// Judges whether the new version reads the old requests with the JSON Schema `sent`.
+/// Judges whether the new version reads the old requests of the type `sent`.
 ///
 /// The schema of a request describes how the module writes it, and so shows a field with a default as required.
 /// Therefore only the round trip can prove a break.
-fn judge(
-    direction: &Direction<'_>,
-    sent: &Value,
-    from_schemas: Option<Finding>,
-) -> Option<Finding> {
+fn judge(direction: &Direction<'_>, sent: &Type, from_schemas: Option<Finding>) -> Option<Finding> {
     let round_trip = RoundTrip::run(direction, Request, sent);
     if let Some(reason) = round_trip.refusal {
         return Some(Finding::breaks(format!("cannot be read by new clients: {reason}")));

@@ -65,14 +65,14 @@ struct Written {
 }
 
 impl RoundTrip {
-    /// Tries examples of `sent`, a JSON Schema of the sender. Without the code of both versions,
+    /// Tries examples of `sent`, a type of the sender. Without the code of both versions,
     /// nothing is tried.
-    pub(super) fn run(direction: &Direction<'_>, kind: PayloadKind, sent: &Value) -> Self {
+    pub(super) fn run(direction: &Direction<'_>, kind: PayloadKind, sent: &Type) -> Self {
         let (Some(sender), Some(receiver)) = (direction.sender_code, direction.receiver_code)
         else {
             return Self::default();
         };
-        let examples = Examples::of(sent, &direction.sender.document["$defs"]);
+        let examples = Examples::of(direction.sender, sent);
         let mut round_trip = Self { is_complete: examples.is_complete, ..Self::default() };
         // Maps each value that the receiver has read to the first example that led to it. If a different example leads
         // to the same value, the receiver loses information, for example by dropping a field.
@@ -203,11 +203,11 @@ fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, union_depth: 
             union_depth < NESTED_UNIONS_MAX
                 && types.any(|ty| allows_within_unions(schema, ty, value, union_depth + 1))
         }
-        (Type::Integer { min, max }, Value::Number(number)) => {
+        (Type::Integer { min, max, .. }, Value::Number(number)) => {
             number.as_i128().is_some_and(|number| (*min..=*max).contains(&number))
         }
         (Type::Constant(constant), Value::String(string)) => constant == string,
-        (Type::List(item_type), Value::Array(items)) => {
+        (Type::List(item_type, _), Value::Array(items)) => {
             items.iter().all(|item| allows(schema, item_type, item))
         }
         (Type::Tuple(item_types), Value::Array(items)) => {
@@ -221,8 +221,8 @@ fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, union_depth: 
         (Type::Any, _)
         | (Type::Null, Value::Null)
         | (Type::Boolean, Value::Bool(_))
-        | (Type::Number, Value::Number(_))
-        | (Type::Text, Value::String(_)) => true,
+        | (Type::Number(_), Value::Number(_))
+        | (Type::Text(_), Value::String(_)) => true,
         _ => false,
     }
 }

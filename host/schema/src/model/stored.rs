@@ -4,7 +4,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use crate::{Field, Type, Variant};
+use crate::{Field, Length, TextRules, Type, Variant};
 
 impl<'de> Deserialize<'de> for Type {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -15,14 +15,14 @@ impl<'de> Deserialize<'de> for Type {
 
 fn parse(json: &Value) -> Option<Type> {
     if let Some(name) = json.as_str() {
-        let basic = [Type::Any, Type::Null, Type::Boolean, Type::Text];
+        let basic = [Type::Any, Type::Null, Type::Boolean, Type::Text(TextRules::default())];
         let found = basic.into_iter().find(|ty| ty.is(name));
         return Some(found.unwrap_or_else(|| Type::Named(name.to_owned())));
     }
     let (form, content) = json.as_object()?.iter().next()?;
     Some(match form.as_str() {
         "optional" => Type::Optional(parse(content)?.into()),
-        "list" => Type::List(parse(content)?.into()),
+        "list" => Type::List(parse(content)?.into(), Length::default()),
         "map" => Type::Map(parse(&content[0])?.into(), parse(&content[1])?.into()),
         "tuple" => Type::Tuple(parse_each(content, parse)?),
         "fields" => Type::Object(parse_each(content, parse_member)?),
@@ -51,7 +51,7 @@ impl Type {
             Self::Any => Some("any"),
             Self::Null => Some("null"),
             Self::Boolean => Some("bool"),
-            Self::Text => Some("string"),
+            Self::Text(_) => Some("string"),
             Self::Named(name) => Some(name),
             _ => None,
         }
@@ -78,7 +78,7 @@ impl Type {
     pub fn walk<'a>(&'a self, path: &str, visit: &mut impl FnMut(&str, &'a Self)) {
         visit(path, self);
         match self {
-            Self::Optional(inner) | Self::List(inner) => inner.walk(path, visit),
+            Self::Optional(inner) | Self::List(inner, _) => inner.walk(path, visit),
             Self::Map(_, value) => value.walk(&format!("{path}.*"), visit),
             Self::Tuple(parts) | Self::All(parts) => {
                 for part in parts {

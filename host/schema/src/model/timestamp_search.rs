@@ -129,7 +129,7 @@ fn has_different_tag(fields: &[Field], value: &Value) -> bool {
 /// Returns the types that an item can have, in an array with one of the `array_types`.
 fn item_types<'a>(array_types: &[&'a Type], position: usize) -> Vec<&'a Type> {
     let types = array_types.iter().filter_map(|&ty| match ty {
-        Type::List(item) => Some(&**item),
+        Type::List(item, _) => Some(&**item),
         Type::Tuple(items) => items.get(position),
         Type::Any => Some(ty),
         _ => None,

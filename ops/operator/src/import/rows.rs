@@ -284,7 +284,7 @@ fn argument_of(schema: &Schema, name: &str) -> Result<(ValueType, Vec<String>)> 
     let Some(argument) = command.argument else {
         return Err(CliError::input(format!("`{name}` has no fields, so it takes no rows")));
     };
-    Ok(ValueType::of(schema, argument, &command.variant.schema["properties"][command.name]))
+    Ok(ValueType::of(schema, argument))
 }
 
 fn refusal(text: String, advice: &str) -> CliError {

@@ -1,12 +1,8 @@
 //! Finds out how each value of a row must be read, from the schema of the command.
 
-use quorate_schema::{Field, Schema, Type};
-use serde_json::Value;
+use quorate_schema::{Field, Format, Schema, Type};
 
-/// The pattern with which schemars describes a decimal begins like this.
-const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?";
-
-/// Like [`Type`], but also tells apart the kinds of strings.
+/// A [`Type`] without names, as the import reads it from a cell.
 #[derive(Debug)]
 pub(super) enum ValueType {
     Text,
@@ -55,12 +51,11 @@ impl FieldType {
 }
 
 impl ValueType {
-    /// `ty` was parsed from the JSON Schema `keywords`, which also has the format of a string. Also returns the path of
-    /// each field, by its [id](FieldType::id).
-    pub(super) fn of(schema: &Schema, ty: &Type, keywords: &Value) -> (Self, Vec<String>) {
+    /// Also returns the path of each field, by its [id](FieldType::id).
+    pub(super) fn of(schema: &Schema, ty: &Type) -> (Self, Vec<String>) {
         let paths = vec![String::new()];
         let mut resolver = Resolver { schema, enclosing: Vec::new(), paths, parent: 0 };
-        (resolver.resolve(ty, keywords), resolver.paths)
+        (resolver.resolve(ty), resolver.paths)
     }
 
     pub(super) fn has_null(&self) -> bool {
@@ -124,39 +119,32 @@ struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    fn resolve(&mut self, ty: &'a Type, keywords: &Value) -> ValueType {
+    fn resolve(&mut self, ty: &'a Type) -> ValueType {
         match ty {
             _ if self.schema.is_timestamp(ty) => ValueType::Timestamp,
-            Type::Text | Type::Number if is_decimal(keywords) => ValueType::Decimal,
-            Type::Text if keywords["contentEncoding"] == "base64" => ValueType::Bytes,
-            Type::Text => match keywords["format"].as_str() {
-                Some("uuid") => ValueType::Uuid,
-                Some("date") => ValueType::Date,
-                Some("date-time") => ValueType::DateTime,
-                Some("partial-date-time") => ValueType::LocalDateTime,
+            Type::Text(rules) => match rules.format {
+                Format::Decimal => ValueType::Decimal,
+                Format::Base64 => ValueType::Bytes,
+                Format::Uuid => ValueType::Uuid,
+                Format::Date => ValueType::Date,
+                Format::DateTime => ValueType::DateTime,
+                Format::LocalDateTime => ValueType::LocalDateTime,
                 _ => ValueType::Text,
             },
             Type::Constant(text) => ValueType::Choice(vec![text.clone()]),
             Type::Boolean => ValueType::Boolean,
-            Type::Integer { min, max } => ValueType::Integer { min: *min, max: *max },
-            Type::Number => ValueType::Float { is_single: keywords["format"] == "float" },
-            Type::List(item) => ValueType::List(Box::new(self.resolve(item, &keywords["items"]))),
-            Type::Map(_, value) => {
-                ValueType::Map(Box::new(self.resolve(value, &keywords["additionalProperties"])))
-            }
+            Type::Integer { min, max, .. } => ValueType::Integer { min: *min, max: *max },
+            Type::Number(Format::Decimal) => ValueType::Decimal,
+            Type::Number(format) => ValueType::Float { is_single: *format == Format::Float },
+            Type::List(item, _) => ValueType::List(Box::new(self.resolve(item))),
+            Type::Map(_, value) => ValueType::Map(Box::new(self.resolve(value))),
             Type::Object(fields) => {
-                let resolve = |field: &'a Field| self.resolve_field(field, keywords);
-                ValueType::Object(fields.iter().map(resolve).collect())
+                ValueType::Object(fields.iter().map(|field| self.resolve_field(field)).collect())
             }
             Type::Named(name) => self.resolve_name(name),
             Type::OneOf(variants) => {
-                // With `"type":["string","null"]`, the other keywords describe each variant.
-                let shares_keywords = keywords["type"].is_array();
-                let mut types = Vec::new();
-                for variant in variants.iter().filter(|variant| !is_null(&variant.ty)) {
-                    let own = if shares_keywords { keywords } else { &variant.schema };
-                    types.push(self.resolve(&variant.ty, own));
-                }
+                let with_values = variants.iter().filter(|variant| !is_null(&variant.ty));
+                let types: Vec<_> = with_values.map(|variant| self.resolve(&variant.ty)).collect();
                 let is_nullable = types.len() < variants.len();
                 let ty = union(types);
                 if is_nullable { ValueType::Nullable(Box::new(ty)) } else { ty }
@@ -165,12 +153,12 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    fn resolve_field(&mut self, field: &'a Field, keywords: &Value) -> FieldType {
+    fn resolve_field(&mut self, field: &'a Field) -> FieldType {
         let id = self.paths.len();
         let parent = std::mem::replace(&mut self.parent, id);
         let point = if parent == 0 { "" } else { "." };
         self.paths.push(format!("{}{point}{}", self.paths[parent], field.name));
-        let ty = self.resolve(&field.ty, &keywords["properties"][&field.name]);
+        let ty = self.resolve(&field.ty);
         self.parent = parent;
         FieldType { id, field: field.clone(), ty }
     }
@@ -179,14 +167,10 @@ impl<'a> Resolver<'a> {
         let definition = self.schema.types.get(name).filter(|_| !self.enclosing.contains(&name));
         let Some(definition) = definition else { return ValueType::Json };
         self.enclosing.push(name);
-        let ty = self.resolve(&definition.ty, &self.schema.document()["$defs"][name]);
+        let ty = self.resolve(&definition.ty);
         self.enclosing.pop();
         ty
     }
-}
-
-fn is_decimal(keywords: &Value) -> bool {
-    keywords["pattern"].as_str().is_some_and(|pattern| pattern.starts_with(DECIMAL_PATTERN))
 }
 
 /// A constant `null` has two parts.
