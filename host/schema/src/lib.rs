@@ -266,9 +266,18 @@ impl Schema {
 
     /// Replaces the name of a type with its definition. An undefined or circular name gives [`Type::Any`].
     /// A struct is returned as its *outline*, which lacks the fields that it includes with `#[serde(flatten)]`.
-    pub fn resolve<'a>(&'a self, mut ty: &'a Type) -> &'a Type {
+    pub fn resolve<'a>(&'a self, ty: &'a Type) -> &'a Type {
+        self.follow_names(ty, Type::outline)
+    }
+
+    /// Like [`Self::resolve`], but keeps the flattened fields.
+    pub fn resolve_whole<'a>(&'a self, ty: &'a Type) -> &'a Type {
+        self.follow_names(ty, |whole| whole)
+    }
+
+    fn follow_names<'a>(&'a self, mut ty: &'a Type, part_of: fn(&Type) -> &Type) -> &'a Type {
         for _ in 0..NAME_CHAIN_MAX {
-            match ty.outline() {
+            match part_of(ty) {
                 Type::Named(name) => match self.types.get(name) {
                     Some(definition) => ty = &definition.ty,
                     None => return &Type::Any,

@@ -1,16 +1,13 @@
 //! Finds the functions of a module in its schema (specified in host/schema/src/lib.rs).
 
 use quorate_layout::calls::JOB_FUNCTION;
-use quorate_schema::references;
+use quorate_schema::{Field, Operation, Schema, Type};
 use serde_json::{Value, json};
 
 use super::hash::{hash, mix};
 use super::report::SearchError;
 use super::step::parts;
 use crate::machine::{PayloadKind, SimMachine};
-
-/// Longest chain of type names that is followed. The limit stops a type that is defined as itself.
-const NAME_CHAIN_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct FunctionId {
@@ -33,8 +30,8 @@ impl FunctionId {
 #[derive(Debug)]
 pub(super) struct Function {
     pub(super) id: FunctionId,
-    /// The JSON Schema of a whole call, such as `{"hold":{"seat":"A1"}}`.
-    pub(super) schema: Value,
+    /// The type of a whole call, such as `{"hold":{"seat":"A1"}}`.
+    pub(super) ty: Type,
     /// The words in backticks in its descriptions.
     pub(super) examples: Vec<String>,
     /// The numbers in its descriptions.
@@ -46,12 +43,13 @@ pub(super) struct Function {
 }
 
 impl Function {
-    fn new(id: FunctionId, schema: Value) -> Self {
-        let words = descriptions(&schema)
-            .into_iter()
-            .flat_map(|text| text.split([' ', '.', ';', '`', '%']));
+    /// `schema` is the JSON Schema with the descriptions of the function, and its keywords for access.
+    fn new(kind: PayloadKind, name: &str, ty: Type, schema: &Value) -> Self {
+        let id = FunctionId { kind, name: name.to_owned() };
+        let words =
+            descriptions(schema).into_iter().flat_map(|text| text.split([' ', '.', ';', '`', '%']));
         Self {
-            examples: examples_in(&schema),
+            examples: examples_in(schema),
             numbers: words
                 .filter_map(|word| word.replace([',', '_'], "").parse::<u64>().ok())
                 .map(i128::from)
@@ -60,7 +58,7 @@ impl Function {
             is_open_to_users: schema["x-users"] == true,
             is_open_to_clients: schema["x-clients"] != false,
             id,
-            schema,
+            ty,
         }
     }
 }
@@ -72,126 +70,95 @@ pub(super) struct Interface {
     pub(super) invariants: Vec<String>,
     /// The words in backticks in all descriptions.
     pub(super) examples: Vec<String>,
-    schema: Value,
+    pub(super) schema: Schema,
 }
 
 impl Interface {
     /// Reads the schema of the active module.
     pub(super) fn of(machine: &mut SimMachine) -> Result<Self, SearchError> {
-        let schema = machine.sent_schema()?;
-        if schema.is_null() {
+        let mut document = machine.sent_schema()?;
+        if document.is_null() {
             return Err(SearchError::NoSchema);
         }
-        let mut interface = Self {
-            functions: Vec::new(),
-            invariants: machine.invariant_names()?,
-            examples: examples_in(&schema),
-            schema,
-        };
-        let mut functions = interface.functions_of(PayloadKind::Command);
-        functions.extend(interface.functions_of(PayloadKind::Query));
-        for (jobs, result) in interface.schema["job-results"].as_object().into_iter().flatten() {
-            functions.push(job_report(jobs, result));
+        // Native code describes only what clients send, so fill in the other keys of a schema.
+        let jobs = document["job-results"].clone();
+        let others =
+            [("name", json!("")), ("version", json!("")), ("request", json!(true)), ("jobs", jobs)];
+        for (key, value) in others {
+            document[key] = value;
         }
-        interface.functions = functions;
-        Ok(interface)
-    }
-
-    fn functions_of(&self, kind: PayloadKind) -> Vec<Function> {
-        let function = |name: &str, schema: &Value| {
-            Function::new(FunctionId { kind, name: name.to_owned() }, schema.clone())
-        };
-        let kind_name = FunctionId { kind, name: String::new() }.kind_name();
-        let declared = &self.schema[kind_name];
-        let calls = self.resolve(declared);
-        let mut named = Vec::new();
-        let variants = match calls["oneOf"].as_array() {
-            Some(variants) => variants,
-            None => std::slice::from_ref(calls),
-        };
-        for variant in variants {
-            // schemars joins the variants without fields into one `enum`.
-            if let Some(names) = variant["enum"].as_array() {
-                let names = names.iter().filter_map(Value::as_str);
-                named.extend(names.map(|name| function(name, &json!({ "const": name }))));
-                continue;
-            }
-            let name = name_of(variant).filter(|_| calls["oneOf"].is_array());
-            match name {
-                Some(name) if named.iter().all(|other: &Function| other.id.name != name) => {
-                    named.push(function(name, variant));
-                }
-                // The schema null stands for no function, unless the module says what that function returns.
-                _ if declared["type"] == "null" && !self.has_result(kind) => return Vec::new(),
-                _ => return vec![function(kind_name, declared)],
-            }
-        }
-        named
-    }
-
-    fn has_result(&self, kind: PayloadKind) -> bool {
-        let result = if kind == PayloadKind::Query { "answer" } else { "response" };
-        self.schema[result]["type"] != "null"
+        let schema = Schema::parse(document.to_string().as_bytes());
+        let schema = schema.map_err(|_| SearchError::NoSchema)?;
+        let mut functions = functions_of(&schema, PayloadKind::Command);
+        functions.extend(functions_of(&schema, PayloadKind::Query));
+        functions.extend(schema.jobs.keys().map(|jobs| job_report(&schema, jobs)));
+        let invariants = machine.invariant_names()?;
+        Ok(Self { functions, invariants, examples: examples_in(&document), schema })
     }
 
     /// Returns the names of the messages that the module accepts from other clusters.
     pub(super) fn messages(&self) -> impl Iterator<Item = &String> {
-        self.schema["messages"].as_object().into_iter().flat_map(|messages| messages.keys())
+        self.schema.document()["messages"].as_object().into_iter().flat_map(|all| all.keys())
     }
 
     /// Returns the names of the typed jobs.
     pub(super) fn jobs(&self) -> impl Iterator<Item = &String> {
-        self.schema["job-results"].as_object().into_iter().flat_map(|jobs| jobs.keys())
+        self.schema.jobs.keys()
     }
 
     /// Returns the codes and names of the module's named errors.
     pub(super) fn errors(&self) -> impl Iterator<Item = (u64, &str)> {
-        let errors = self.schema["errors"].as_array().into_iter().flatten();
-        errors.filter_map(|error| error["code"].as_u64().zip(error["name"].as_str()))
-    }
-
-    /// Follows the references of a schema to the definition of its type.
-    pub(super) fn resolve<'a>(&'a self, mut schema: &'a Value) -> &'a Value {
-        for _ in 0..NAME_CHAIN_MAX {
-            let Some(reference) = schema["$ref"].as_str() else { break };
-            schema = &self.schema["$defs"][references::type_name(reference)];
-        }
-        schema
+        self.schema.errors.iter().map(|error| (u64::from(error.code), error.name.as_str()))
     }
 
     /// Returns true if a payload can have a field with this name. A single argument has the name of its function.
     pub(super) fn has_field(&self, name: &str) -> bool {
-        let schemas = self.functions.iter().map(|function| &function.schema);
-        let mut all =
-            schemas.chain([&self.schema["$defs"]]).flat_map(|schema| parts(schema, "", ""));
-        self.functions.iter().any(|function| function.id.name == name)
-            || all.any(|part| part.field == "properties" && part.value.get(name).is_some())
+        let mut is_found = self.functions.iter().any(|function| function.id.name == name);
+        let calls = self.functions.iter().map(|function| &function.ty);
+        for ty in calls.chain(self.schema.types.values().map(|named| &named.ty)) {
+            ty.walk("", &mut |_, part| {
+                is_found |=
+                    matches!(part, Type::Object(all) if all.iter().any(|field| field.name == name));
+            });
+        }
+        is_found
     }
 }
 
-/// Returns the name in the schema of `"name"` or `{"name":content}`.
-fn name_of(call: &Value) -> Option<&str> {
-    match call["required"].as_array().map(Vec::as_slice) {
-        Some([name]) => name.as_str(),
-        _ => call["const"].as_str(),
+fn functions_of(schema: &Schema, kind: PayloadKind) -> Vec<Function> {
+    let (kind_name, calls, result) = match kind {
+        PayloadKind::Query => ("query", &schema.query, &schema.answer),
+        _ => ("command", &schema.command, &schema.response),
+    };
+    let mut functions = Vec::new();
+    for Operation { name, variant, .. } in schema.operations(calls) {
+        functions.push(Function::new(kind, name, variant.ty.clone(), &variant.schema));
     }
+    // The type null stands for no function, unless the module says what that function returns.
+    if functions.is_empty() && (*calls != Type::Null || *result != Type::Null) {
+        functions.push(Function::new(
+            kind,
+            kind_name,
+            calls.clone(),
+            &schema.document()[kind_name],
+        ));
+    }
+    functions
 }
 
 /// Describes the command with which a worker reports on typed jobs (specified in guest-sdk/src/work.rs).
-fn job_report(jobs: &str, result: &Value) -> Function {
+fn job_report(schema: &Schema, jobs: &str) -> Function {
+    let field = |name: &str, ty| Field::new(name.to_owned(), ty);
+    let word = |text: &str| Type::Constant(text.to_owned());
+    let either = |one: Type, other: Type| Type::OneOf(vec![one.into(), other.into()]);
+    let job = field("job", Type::Integer { min: 1, max: i64::MAX.into(), is_usize: false });
+    let result = field("result", schema.jobs[jobs].result.clone());
+    let done = Type::Object(vec![job.clone(), field("outcome", word("done")), result]);
+    let failed =
+        Type::Object(vec![job, field("outcome", either(word("failed"), word("given-up")))]);
     let name = format!("{JOB_FUNCTION}{jobs}");
-    let job = json!({ "type": "integer", "minimum": 1 });
-    let done = json!({
-        "properties": { "job": job, "outcome": { "const": "done" }, "result": result },
-        "required": ["job", "outcome", "result"],
-    });
-    let failed = json!({
-        "properties": { "job": job, "outcome": { "enum": ["failed", "given-up"] } },
-        "required": ["job", "outcome"],
-    });
-    let schema =
-        json!({ "properties": { &name: { "oneOf": [done, failed] } }, "required": [name] });
-    Function::new(FunctionId { kind: PayloadKind::Command, name }, schema)
+    let report = Type::Object(vec![field(&name, either(done, failed))]);
+    Function::new(PayloadKind::Command, &name, report, &schema.document()["job-results"][jobs])
 }
 
 fn descriptions(schema: &Value) -> Vec<&str> {

@@ -1,4 +1,4 @@
-//! Draws the payload of a call from its JSON Schema.
+//! Draws the payload of a call from its type.
 //!
 //! Bugs show where calls meet on the same data. So most values come from earlier steps, and new ones from small sets.
 //! Each string and number is drawn in a lottery among its possible sources. A source gains weight if its name suits the
@@ -7,7 +7,7 @@
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use quorate_schema::{TIMESTAMP_DESCRIPTIONS, rfc3339};
+use quorate_schema::{Field, Format, Length, Type, Variant, rfc3339};
 use serde_json::{Map, Value, json};
 
 use super::chooser::Chooser;
@@ -147,87 +147,83 @@ impl<'a, 'b> Drawer<'a, 'b> {
     }
 
     pub(super) fn payload(&mut self) -> Value {
-        let Function { id, schema, .. } = self.function;
-        self.draw(schema, &Slot { pointer: String::new(), field: &id.name, depth: 0 })
+        let Function { id, ty, .. } = self.function;
+        self.draw(ty, &Slot { pointer: String::new(), field: &id.name, depth: 0 })
     }
 
-    fn draw(&mut self, declared: &'a Value, slot: &Slot<'a>) -> Value {
-        let schema = self.interface.resolve(declared);
-        if let Some(constant) = schema.get("const") {
-            return constant.clone();
-        }
-        if let Some(hint) = self.hint(schema, slot) {
+    fn draw(&mut self, declared: &'a Type, slot: &Slot<'a>) -> Value {
+        let schema = &self.interface.schema;
+        let ty = schema.resolve_whole(declared);
+        if let Some(hint) = self.hint(ty, slot) {
             return hint;
         }
-        if let Some(value) = schema["enum"].as_array().and_then(|all| self.chooser.random.pick(all))
-        {
-            return value.clone();
-        }
-        if slot.depth > DEPTH_MAX {
-            return Value::Null;
-        }
-        let variants = schema["oneOf"].as_array().or_else(|| schema["anyOf"].as_array());
-        let mut parts = Vec::from_iter(variants.and_then(|all| self.variant(all, slot)));
-        parts.extend(schema["allOf"].as_array().into_iter().flatten());
-        if parts.is_empty() {
-            return self.draw_plain(schema, slot);
-        }
-        // A struct with `#[serde(flatten)]` has its own fields, and those of its parts.
-        let mut whole = self.fields(schema, slot);
-        for part in parts {
-            match self.draw(part, &slot.again()) {
-                Value::Object(fields) => whole.extend(fields),
-                other => return other,
+        match ty {
+            _ if slot.depth > DEPTH_MAX => Value::Null,
+            Type::Constant(text) => text.as_str().into(),
+            Type::Boolean => self.chooser.random.happens(50).into(),
+            Type::Integer { min, max, .. } => {
+                self.integer(within_64_bits(*min, *max), schema.is_timestamp(declared), slot)
             }
+            Type::Number(_) => self.number(slot),
+            Type::Text(rules) => self.string(rules.format, slot),
+            Type::List(item, Length { min, max }) => {
+                let count = self.count(slot).max(*min).min(max.unwrap_or(u64::MAX));
+                (0..count as usize).map(|at| self.draw(item, &slot.item(at))).collect()
+            }
+            Type::Tuple(items) => {
+                items.iter().enumerate().map(|(at, item)| self.draw(item, &slot.item(at))).collect()
+            }
+            Type::Map(key, value) => self.map(key, value, slot),
+            Type::Object(fields) => self.fields(fields, slot).into(),
+            Type::OneOf(variants) => match self.variant(variants, slot) {
+                Some(variant) => self.draw(&variant.ty, &slot.again()),
+                None => Value::Null,
+            },
+            Type::All(parts) => self.flattened(parts, slot),
+            Type::Any => match self.chooser.random.below(4) {
+                0 => self.string(Format::Plain, slot),
+                1 => self.integer(i64::MIN.into()..=i64::MAX.into(), false, slot),
+                2 => self.chooser.random.happens(50).into(),
+                _ => Value::Null,
+            },
+            Type::Null | Type::Named(_) | Type::Optional(_) | Type::Enum(_) => Value::Null,
         }
-        whole.into()
     }
 
     /// Returns a value that the author has given for the field, unless the value belongs further inside.
-    fn hint(&mut self, schema: &Value, slot: &Slot<'_>) -> Option<Value> {
+    fn hint(&mut self, ty: &Type, slot: &Slot<'_>) -> Option<Value> {
         let hint = self.chooser.random.pick(self.chooser.knowledge.hints.get(slot.field)?)?;
-        let wraps_arguments = slot.depth <= 1 && schema.get("properties").is_some();
-        let is_for_items = schema["type"] == "array" && !hint.is_array();
-        if wraps_arguments || is_for_items { None } else { Some(hint.clone()) }
+        let is_unfit = match ty {
+            Type::Constant(_) => true,
+            // These wrap the arguments of a function.
+            Type::Object(_) | Type::All(_) => slot.depth <= 1,
+            Type::List(..) | Type::Tuple(_) => !hint.is_array(),
+            _ => false,
+        };
+        if is_unfit { None } else { Some(hint.clone()) }
     }
 
-    fn variant(&mut self, all: &'a [Value], slot: &Slot<'_>) -> Option<&'a Value> {
+    fn variant(&mut self, all: &'a [Variant], slot: &Slot<'_>) -> Option<&'a Variant> {
         if slot.depth > DEEP {
-            return all.iter().min_by_key(|variant| variant.to_string().matches("$ref").count());
+            return all.iter().min_by_key(|variant| names_in(&variant.ty));
         }
         self.chooser.random.pick(all)
     }
 
-    /// Draws a value for a schema without variants and parts.
-    fn draw_plain(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Value {
-        let type_name = match &schema["type"] {
-            Value::Array(names) => self.chooser.random.pick(names).and_then(Value::as_str),
-            _ if schema.get("properties").is_some() => Some("object"),
-            name => name.as_str(),
-        };
-        let any = ["string", "integer", "boolean", "null"];
-        match type_name.unwrap_or_else(|| any[self.chooser.random.below(any.len())]) {
-            "boolean" => self.chooser.random.happens(50).into(),
-            "integer" => self.integer(schema, slot),
-            "number" => self.number(slot),
-            "string" => self.string(schema, slot),
-            "array" => self.array(schema, slot),
-            "object" => self.object(schema, slot),
-            _ => Value::Null,
-        }
-    }
-
-    fn array(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Value {
-        let items: Vec<&Value> = match schema["prefixItems"].as_array() {
-            Some(tuple) => tuple.iter().collect(),
-            None => {
-                let count = self.count(slot).max(schema["minItems"].as_u64().unwrap_or(0));
-                let count = count.min(schema["maxItems"].as_u64().unwrap_or(u64::MAX));
-                (0..count).map(|_| &schema["items"]).collect()
+    /// Draws a struct with `#[serde(flatten)]`, which has the fields of all its parts.
+    fn flattened(&mut self, parts: &'a [Type], slot: &Slot<'a>) -> Value {
+        let mut whole = Map::new();
+        for part in parts {
+            match part {
+                Type::Any => {}
+                Type::Object(fields) => whole.extend(self.fields(fields, slot)),
+                _ => match self.draw(part, &slot.again()) {
+                    Value::Object(fields) => whole.extend(fields),
+                    other => return other,
+                },
             }
-        };
-        let numbered = items.into_iter().enumerate();
-        numbered.map(|(position, item)| self.draw(item, &slot.item(position))).collect()
+        }
+        whole.into()
     }
 
     /// Draws the length of a list or map.
@@ -245,32 +241,25 @@ impl<'a, 'b> Drawer<'a, 'b> {
         }
     }
 
-    fn object(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Value {
-        let mut object = self.fields(schema, slot);
-        // schemars describes integer keys with a pattern.
-        let pattern = schema["patternProperties"].as_object().and_then(|all| all.values().next());
-        let keys = if pattern.is_some() { ["1", "2", "3"] } else { NAMES };
-        let values = pattern.or_else(|| schema.get("additionalProperties"));
-        if let Some(values) = values.filter(|values| **values != false) {
-            for key in keys.into_iter().take(self.count(slot) as usize) {
-                let entry = Slot { field: slot.field, ..slot.field(key) };
-                object.insert(key.to_owned(), self.draw(values, &entry));
-            }
+    fn map(&mut self, key: &Type, value: &'a Type, slot: &Slot<'a>) -> Value {
+        let keys = if matches!(key, Type::Integer { .. }) { ["1", "2", "3"] } else { NAMES };
+        let mut map = Map::new();
+        for key in keys.into_iter().take(self.count(slot) as usize) {
+            let entry = Slot { field: slot.field, ..slot.field(key) };
+            map.insert(key.to_owned(), self.draw(value, &entry));
         }
-        object.into()
+        map.into()
     }
 
-    fn fields(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Map<String, Value> {
-        let required = schema["required"].as_array().map_or(&[][..], Vec::as_slice);
+    fn fields(&mut self, fields: &'a [Field], slot: &Slot<'a>) -> Map<String, Value> {
         let percent = self.chooser.taste.option_percent;
-        let mut fields = Map::new();
-        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-            let is_required = required.iter().any(|required| required == name);
-            if is_required || (slot.depth < DEEP && self.chooser.random.happens(percent)) {
-                fields.insert(name.clone(), self.draw(field, &slot.field(name)));
+        let mut object = Map::new();
+        for Field { name, ty, is_required, .. } in fields {
+            if *is_required || (slot.depth < DEEP && self.chooser.random.happens(percent)) {
+                object.insert(name.clone(), self.draw(ty, &slot.field(name)));
             }
         }
-        fields
+        object
     }
 
     /// Draws the source of a value. `inventions` compete with the known values of this kind, each with its weight.
@@ -402,11 +391,7 @@ impl<'a, 'b> Drawer<'a, 'b> {
         self.chooser.random.happens(self.chooser.taste.extreme_percent)
     }
 
-    fn integer(&mut self, schema: &Value, slot: &Slot<'_>) -> Value {
-        let range = range_of(schema);
-        let is_time = schema["description"].as_str().is_some_and(|text| {
-            TIMESTAMP_DESCRIPTIONS.iter().any(|sentence| text.starts_with(sentence))
-        });
+    fn integer(&mut self, range: RangeInclusive<i128>, is_time: bool, slot: &Slot<'_>) -> Value {
         let integer = if self.is_extreme() {
             let extremes = [*range.start(), *range.end(), range.end() - 1, range.end() / 2, -1];
             self.chooser.random.one_of(extremes)
@@ -524,11 +509,11 @@ impl<'a, 'b> Drawer<'a, 'b> {
         }
     }
 
-    fn string(&mut self, schema: &Value, slot: &Slot<'_>) -> Value {
+    fn string(&mut self, format: Format, slot: &Slot<'_>) -> Value {
         let leaf = Leaf { pointer: slot.pointer.clone(), field: stem(slot.field), range: None };
-        if let Some(formatted) = self.formatted(schema) {
+        if let Some(formatted) = self.formatted(format) {
             // Unlike a date or a decimal, a UUID mostly names a row.
-            if schema["format"] == "uuid" {
+            if format == Format::Uuid {
                 self.leaves.push(leaf);
             }
             // The same length tells a UUID or date from most other strings.
@@ -615,7 +600,7 @@ impl<'a, 'b> Drawer<'a, 'b> {
         }
     }
 
-    fn formatted(&mut self, schema: &Value) -> Option<String> {
+    fn formatted(&mut self, format: Format) -> Option<String> {
         let random = &mut *self.chooser.random;
         let digit = random.one_of([1, 2, 3]);
         let days = random.one_of([-1, 0, 0, 1, 1, 2, 2, 3, 4, 7, 31]);
@@ -623,14 +608,13 @@ impl<'a, 'b> Drawer<'a, 'b> {
         let day = || {
             rfc3339(now_us.saturating_add_signed(days * DAY_SECONDS * 1_000_000))[..10].to_owned()
         };
-        Some(match schema["format"].as_str() {
-            Some("uuid") => format!("00000000-0000-4000-8000-00000000000{digit}"),
-            Some("date") => day(),
-            Some("date-time") => format!("{}T1{digit}:00:00Z", day()),
-            Some("partial-date-time") => format!("{}T1{digit}:00:00", day()),
-            _ if schema["contentEncoding"] == "base64" => format!("AAA{digit}"),
-            // Most patterns are those of decimal numbers.
-            _ if schema.get("pattern").is_some() && random.happens(70) => format!("{digit}.50"),
+        Some(match format {
+            Format::Uuid => format!("00000000-0000-4000-8000-00000000000{digit}"),
+            Format::Date => day(),
+            Format::DateTime => format!("{}T1{digit}:00:00Z", day()),
+            Format::LocalDateTime => format!("{}T1{digit}:00:00", day()),
+            Format::Base64 => format!("AAA{digit}"),
+            Format::Decimal | Format::Pattern if random.happens(70) => format!("{digit}.50"),
             _ => return None,
         })
     }
@@ -652,14 +636,14 @@ pub(super) fn integer_in(value: &Value) -> Option<i128> {
     value.as_number()?.as_i128()
 }
 
-/// Returns the integers that a schema allows, as far as they fit into 64 bits.
-fn range_of(schema: &Value) -> RangeInclusive<i128> {
-    let format = schema["format"].as_str().unwrap_or_default();
-    let bits = format.trim_start_matches(char::is_alphabetic).parse().unwrap_or(64).clamp(1, 64);
-    let is_signed = !format.starts_with("uint");
-    let max: i128 = (1 << (bits - u32::from(is_signed))) - 1;
-    let min = if is_signed { -max - 1 } else { 0 };
-    let lowest = integer_in(&schema["minimum"]).map_or(min, |lowest| lowest.max(min));
-    let highest = integer_in(&schema["maximum"]).map_or(max, |highest| highest.min(max));
-    lowest..=highest
+/// Narrows a range to the integers that a [`Value`] can hold.
+fn within_64_bits(min: i128, max: i128) -> RangeInclusive<i128> {
+    min.max(i64::MIN.into())..=max.min(u64::MAX.into())
+}
+
+/// Counts the named types in a type. Only they can be recursive.
+fn names_in(ty: &Type) -> usize {
+    let mut count = 0;
+    ty.walk("", &mut |_, part| count += usize::from(matches!(part, Type::Named(_))));
+    count
 }
