@@ -298,13 +298,13 @@ impl Search {
     fn knowledge(&self, layout: &mut Layout) -> Result<Knowledge, SearchError> {
         let mut machine = self.start.copy_for_search();
         let first = Interface::of(&mut machine)?;
-        layout.add(&machine.description()?);
+        layout.add(&machine.declared()?);
         let mut upgraded = None;
         if let Some(Upgrade { code, argument, .. }) = &self.upgrade {
             match machine.upgrade(code, argument) {
                 Ok(()) => {
                     upgraded = Some(Interface::of(&mut machine)?);
-                    layout.add(&machine.description()?);
+                    layout.add(&machine.declared()?);
                 }
                 // The first run meets this failure again, and reports it as a bug.
                 Err(StartError::LosesData(_) | StartError::Problem(Problem::Invariant { .. })) => {}

@@ -2,22 +2,16 @@
 
 use std::sync::Arc;
 
-use quorate_core::context::{Access, CallContext, Effect};
+use quorate_core::context::Effect;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
-use quorate_core::memory::InMemoryState;
-use quorate_core::module::{Export, ModuleReturn, Modules as _};
-use quorate_core::module_input::CallHeader;
 use quorate_core::{query, stored_modules};
-use serde_json::Value;
+use quorate_upgrade::declared::{self, Declared};
 
 use super::{SimMachine, failure_of};
 use crate::failure::Problem;
 use crate::library::Library;
 use crate::recorder::RecordedCall;
-
-/// The tag of the call that asks for the description (host/upgrade/src/description.rs).
-const DESCRIBE_TYPES: u8 = 16;
 
 impl SimMachine {
     pub(crate) fn library(&self) -> &Arc<Library> {
@@ -37,19 +31,11 @@ impl SimMachine {
         Ok(self.active()?.manifest.codec == "json")
     }
 
-    /// Returns the active module's description of its collections, or null if it gives none.
-    pub(crate) fn description(&self) -> Result<Value, Problem> {
-        let limits = &self.limits.module;
-        let no_data = Arc::new(InMemoryState::default());
-        let mut context = CallContext::new(no_data, Access::Reads, limits.clone());
-        let input = CallHeader::default().input(DESCRIBE_TYPES, |_| {});
-        let mut instance = self.library.instantiate(self.active()?.hash, limits)?;
-        let result = instance.call(Export::Apply, &input, limits.fuel_per_command, &mut context)?;
+    /// Returns the collections, indexes and timers that the active module declares.
+    pub(crate) fn declared(&self) -> Result<Vec<Declared>, Problem> {
+        let declared = declared::collections(&*self.state, &*self.library)?;
         self.library.take_notes();
-        Ok(match result.outcome {
-            Ok(ModuleReturn::Success(json)) => serde_json::from_slice(&json).unwrap_or_default(),
-            _ => Value::Null,
-        })
+        Ok(declared.unwrap_or_default())
     }
 
     /// Returns the due time in microseconds, and the key, of the module's next timers.

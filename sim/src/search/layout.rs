@@ -1,16 +1,17 @@
-//! The collections and timers of a module, from its description (specified in host/upgrade/src/description.rs).
+//! The collections and timers of a module, as it declares them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_guest::SessionId;
-use quorate_layout::key::{collection_in, decode_bytes};
+use quorate_layout::key::collection_in;
 use quorate_layout::names::{RESERVED_PREFIX, SCHEDULE_PREFIX};
+use quorate_layout::tables::split_version;
+use quorate_schema::{Field, KeyType, Type};
+use quorate_upgrade::declared::Declared;
 use serde_json::Value;
 
 use super::hash::{hash, stem};
 use super::needs::Facts;
-use super::step::parts;
 
 /// A longer value is not parsed.
 const ROW_BYTES_MAX: usize = 8 << 10;
@@ -30,7 +31,7 @@ struct Collection {
     stem: u64,
     /// The bytes between the name and the key of a row.
     rows: Vec<u8>,
-    key_types: Vec<String>,
+    key_types: Vec<KeyType>,
 }
 
 /// An entry of a collection.
@@ -39,32 +40,32 @@ pub(super) struct Row {
     /// The hash of the collection's name.
     pub(super) collection: u64,
     pub(super) collection_stem: u64,
-    /// The parts of the key, up to the first one of an unusual type.
+    /// The parts of the key, up to the first one of an unknown type.
     pub(super) key: Vec<Value>,
     /// Null if the value is not JSON.
     pub(super) value: Value,
 }
 
 impl Layout {
-    pub(super) fn add(&mut self, description: &Value) {
-        for collection in description["collections"].as_array().into_iter().flatten() {
-            let Some(name) = collection["name"].as_str() else { continue };
-            match collection["kind"].as_str() {
+    pub(super) fn add(&mut self, declared: &[Declared]) {
+        for Declared { name, kind, row_marker, key, row_type, .. } in declared {
+            match kind.as_str() {
                 _ if name.starts_with(RESERVED_PREFIX) => {}
-                Some("timers") => drop(self.timers.insert(name.to_owned())),
-                Some("index" | "sequence") => {}
+                "timers" => drop(self.timers.insert(name.clone())),
+                "index" | "sequence" => {}
                 _ => {
-                    let rows = serde_json::from_value(collection["rows"].clone());
-                    let key_types = serde_json::from_value(collection["key"].clone());
-                    let described = Collection {
+                    let key_types = key.iter().flatten().map_while(|name| KeyType::named(name));
+                    let collection = Collection {
                         stem: stem(name),
-                        rows: rows.unwrap_or_default(),
-                        key_types: key_types.unwrap_or_default(),
+                        rows: row_marker.clone(),
+                        key_types: key_types.collect(),
                     };
-                    self.collections.insert(name.into(), described);
-                    let types = parts(&collection["value"], "", "");
-                    self.words
-                        .extend(types.iter().filter_map(|part| part.value.as_str()).map(hash));
+                    self.collections.insert(name.as_bytes().to_vec(), collection);
+                    row_type.walk("", &mut |_, part| {
+                        if let Type::Object(members) | Type::Enum(members) = part {
+                            self.words.extend(members.iter().flat_map(Field::names).map(hash));
+                        }
+                    });
                 }
             }
         }
@@ -93,43 +94,29 @@ impl Layout {
         let name = collection_in(key);
         let collection = self.collections.get(name)?;
         let mut encoded = key.get(name.len() + 1..)?.strip_prefix(collection.rows.as_slice())?;
-        let key = collection.key_types.iter().map_while(|name| key_part(name, &mut encoded));
+        let key = collection.key_types.iter().map_while(|part| key_part(*part, &mut encoded));
         let value = value.filter(|value| (1..=ROW_BYTES_MAX).contains(&value.len()));
+        let json = value.and_then(|value| serde_json::from_slice(split_version(value).json).ok());
         Some(Row {
             collection: hash(name),
             collection_stem: collection.stem,
             key: key.collect(),
-            value: value.and_then(json_in).unwrap_or_default(),
+            value: json.unwrap_or_default(),
         })
     }
 }
 
-/// A row of a table with versions has a prefix, such as `v2 `.
-fn json_in(value: &[u8]) -> Option<Value> {
-    let start = if value[0] == b'v' { value.iter().position(|byte| *byte == b' ')? } else { 0 };
-    serde_json::from_str(str::from_utf8(&value[start..]).ok()?).ok()
-}
-
-fn key_part(type_name: &str, encoded: &mut &[u8]) -> Option<Value> {
-    let mut unsigned = |bytes: usize| {
-        let digits = encoded.split_off(..bytes)?;
-        Some(digits.iter().fold(0, |number, digit| number << 8 | u128::from(*digit)))
-    };
-    Some(match type_name {
-        "string" => String::from_utf8(decode_bytes(encoded)?).ok()?.into(),
-        "uuid" => SessionId::from_bytes(unsigned(16)?.to_be_bytes()).to_string().into(),
-        "timestamp" => u64::try_from(unsigned(8)?).ok()?.into(),
-        _ => {
-            let bits: usize =
-                type_name.get(1..)?.parse().ok().filter(|bits| (8..=64).contains(bits))?;
-            let number = unsigned(bits / 8)?;
-            if type_name.starts_with('i') {
-                i64::try_from(number.cast_signed() - (1 << (bits - 1))).ok()?.into()
-            } else {
-                u64::try_from(number).ok()?.into()
-            }
+/// Decodes a part of a key to the JSON that a payload would have.
+fn key_part(part: KeyType, encoded: &mut &[u8]) -> Option<Value> {
+    match part {
+        KeyType::Timestamp => key_part(KeyType::Unsigned { bytes: 8 }, encoded),
+        KeyType::Unsigned { .. } | KeyType::Signed { .. } | KeyType::Bool => {
+            part.decode(encoded)?.parse().ok()
         }
-    })
+        // A payload has no bytes in hexadecimal.
+        KeyType::Bytes | KeyType::Array { .. } => part.decode(encoded).map(|_| Value::Null),
+        _ => part.decode(encoded).map(Value::String),
+    }
 }
 
 /// Returns the part of a timer's key that all timers of its kind share.
