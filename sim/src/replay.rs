@@ -29,6 +29,7 @@ mod call;
 mod data;
 #[cfg(feature = "wasm")]
 mod description;
+mod key_writer;
 mod outcome;
 #[cfg(feature = "wasm")]
 mod recording;
@@ -197,7 +198,7 @@ impl Replay {
 
     fn run_in(&self, runner: &Runner) -> Result<Outcome, ReplayError> {
         runner.check_fits(&self.module)?;
-        let view = Arc::new(SavedView::new(self.data.clone()));
+        let view = Arc::new(SavedView::new(self.data.clone(), runner.keys.clone()));
         let scene = runner::Scene {
             call: &self.call,
             input: &self.input,

@@ -26,18 +26,12 @@ impl DeclaredKeys {
     pub fn new(declared: &[Declared]) -> Self {
         // With a marker, one collection has keys of several kinds. Timers may share their name with a collection.
         let is_plain = |other: &&Declared| other.row_marker.is_empty() && other.kind != "timers";
-        let plain = || declared.iter().filter(is_plain);
         let types_of = |collection: &Declared| {
-            let mut names = collection.key.clone()?;
-            // In an index, the key of the row follows the field.
-            if let Some(index) = &collection.index {
-                names.extend(plain().find(|table| table.name == index.table)?.key.clone()?);
-            }
-            Some((collection.name.clone(), KeyTypes::new(&names)?))
+            Some((collection.name.clone(), KeyTypes::new(&collection.whole_key(declared)?)?))
         };
         let with_data = declared.iter().filter(|collection| collection.kind != "timers");
         Self {
-            types: plain().filter_map(types_of).collect(),
+            types: declared.iter().filter(is_plain).filter_map(types_of).collect(),
             collections: with_data.map(|collection| collection.name.clone()).collect(),
         }
     }

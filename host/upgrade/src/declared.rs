@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::module::Modules;
+use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 use quorate_schema::{Field, Type};
@@ -51,6 +51,16 @@ impl Declared {
         !matches!(self.kind.as_str(), "index" | "sessions" | "timers")
     }
 
+    /// Returns the types of all parts of a stored key. In an index, the key of the row follows the field.
+    pub fn whole_key(&self, all: &[Self]) -> Option<Vec<String>> {
+        let mut names = self.key.clone()?;
+        if let Some(index) = &self.index {
+            let table = all.iter().find(|table| table.name == index.table && table.has_rows())?;
+            names.extend(table.key.clone()?);
+        }
+        Some(names)
+    }
+
     /// Returns the type of the rows, in which a date, for example, is no longer just a string.
     pub fn row_type_with_formats(&self) -> Type {
         let formatted = |name: &str| self.formats.get(name).cloned().map(Type::Named);
@@ -93,7 +103,16 @@ pub fn collections(
     modules: &dyn Modules,
 ) -> Result<Option<Vec<Declared>>, Fault> {
     let Some(active) = query::active_module(state)? else { return Ok(None) };
-    let module = Version::load(state, modules, active.hash)?;
+    of_module(state, modules, active.hash)
+}
+
+/// Like [`collections`], for any module that is loaded, or stored in `state`.
+pub fn of_module(
+    state: &dyn StateView,
+    modules: &dyn Modules,
+    hash: ModuleHash,
+) -> Result<Option<Vec<Declared>>, Fault> {
+    let module = Version::load(state, modules, hash)?;
     if !module.is_described {
         return Ok(None);
     }

@@ -12,6 +12,7 @@ use quorate_layout::names::CLIENT_CAPABILITY;
 use quorate_protocol::CreationKey;
 use serde::{Deserialize, Serialize};
 
+use super::key_writer::KeyWriter;
 use super::text::{Bytes, StoredKey};
 
 /// Rows and sessions as a call has seen them. The keys have the prefix of the module's data.
@@ -160,21 +161,26 @@ impl From<DataSection> for SavedData {
 #[derive(Debug)]
 pub(super) struct SavedView {
     data: SavedData,
+    keys: KeyWriter,
     missing: OnceLock<String>,
 }
 
 impl SavedView {
-    pub(super) fn new(mut data: SavedData) -> Self {
+    pub(super) fn new(mut data: SavedData, keys: KeyWriter) -> Self {
         if data.is_whole_state {
             data.ranges = vec![keys::module_data()];
         }
         data.join_ranges();
-        Self { data, missing: OnceLock::new() }
+        Self { data, keys, missing: OnceLock::new() }
     }
 
     /// Describes the read that has failed, if there was one.
     pub(super) fn missing(&self) -> Option<String> {
         self.missing.get().cloned()
+    }
+
+    fn show(&self, state_key: &[u8]) -> String {
+        self.keys.row(stored_key(state_key).as_bytes())
     }
 
     fn lacks(&self, read: String) -> Fault {
@@ -209,7 +215,7 @@ impl StateView for SavedView {
         if value.is_some() || self.data.absent.contains(key) || self.range_with(key).is_some() {
             return Ok(value);
         }
-        Err(self.lacks(format!("the row `{}`", stored_key(key))))
+        Err(self.lacks(format!("the row `{}`", self.show(key))))
     }
 
     fn scan(
@@ -242,11 +248,11 @@ impl StateView for SavedView {
             return Ok(());
         }
         Err(self.lacks(match order {
-            Order::Ascending => format!("the rows from `{}` on", stored_key(known_end)),
+            Order::Ascending => format!("the rows from `{}` on", self.show(known_end)),
             Order::Descending if known_start == end => {
-                format!("the rows from `{}` on", stored_key(start))
+                format!("the rows from `{}` on", self.show(start))
             }
-            Order::Descending => format!("the rows before `{}`", stored_key(known_start)),
+            Order::Descending => format!("the rows before `{}`", self.show(known_start)),
         }))
     }
 }

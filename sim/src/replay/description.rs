@@ -9,7 +9,8 @@ use quorate_guest::SessionId;
 use serde_json::{Value, json};
 
 use super::call::{Call, Input, show_time};
-use super::text::{Bytes, StoredKey, Text};
+use super::runner::Runner;
+use super::text::{Bytes, Text};
 use crate::input_reader::InputReader;
 
 /// Returns true for the kinds of calls that can be saved.
@@ -33,13 +34,8 @@ pub(super) fn session_in(input: &[u8]) -> [u8; 16] {
     input.get(36..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default()
 }
 
-/// The reverse of [`Input::encode`]. Leaves out the clients and the units, which are not in the input. `show` converts
-/// a payload to JSON.
-pub(super) fn decode(
-    export: Export,
-    input: &[u8],
-    show: impl FnOnce(PayloadKind, &[u8]) -> Text,
-) -> Option<(Call, Input)> {
+/// The reverse of [`Input::encode`]. Leaves out the clients and the units, which are not in the input.
+pub(super) fn decode(export: Export, input: &[u8], runner: &Runner) -> Option<(Call, Input)> {
     let mut fields = InputReader(input);
     let time_us = fields.u64()?;
     let entry = fields.u64()?;
@@ -51,7 +47,7 @@ pub(super) fn decode(
     let session = if has_session == 1 { Some(session) } else { None };
     let user = if export == Export::UserCommand { Some(Text(fields.text()?)) } else { None };
     let body = fields.0;
-    let (function, arguments) = describe(tag, fields, show)?;
+    let (function, arguments) = describe(tag, fields, runner)?;
     let body = if arguments.as_bytes() == body { None } else { Some(Bytes(body.to_vec())) };
     let function = function.to_string();
     let call = Call { entry, operation, function, arguments, time_us, session, client: None, user };
@@ -59,18 +55,14 @@ pub(super) fn decode(
 }
 
 /// Returns the function and its arguments.
-fn describe(
-    tag: u8,
-    mut body: InputReader<'_>,
-    show: impl FnOnce(PayloadKind, &[u8]) -> Text,
-) -> Option<(FunctionName, Text)> {
+fn describe(tag: u8, mut body: InputReader<'_>, runner: &Runner) -> Option<(FunctionName, Text)> {
     let command = |name: &str| FunctionName::new(FunctionKind::Command, name);
     let hook = |name, details: Value| {
         (FunctionName::new(FunctionKind::Hook, name), Text(details.to_string()))
     };
     Some(match tag {
         tag::COMMAND => {
-            let payload = show(PayloadKind::Command, body.0);
+            let payload = runner.show(PayloadKind::Command, body.0);
             (command(quorate_schema::function_name(&payload).as_deref().unwrap_or(OTHER)), payload)
         }
         tag::CORRECTION => {
@@ -81,7 +73,7 @@ fn describe(
             let due = show_time(body.u64()?);
             let key = body.bytes()?;
             let function = FunctionName::of_timer(&TimerEvent::Module(key).name());
-            let details = format!("{}, due at {due} {}", StoredKey(key.to_vec()), Text::of(body.0));
+            let details = format!("{}, due at {due} {}", runner.keys.timer(key), Text::of(body.0));
             (function, Text(details.trim_end().to_owned()))
         }
         tag::SESSION_CREATED | tag::SESSION_EXISTS => {

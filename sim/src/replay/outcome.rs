@@ -9,6 +9,7 @@ use quorate_guest::{Error, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::call::{Input, show_time};
+use super::key_writer::KeyWriter;
 use super::runner::Runner;
 use super::text::{StoredKey, Text};
 use crate::BrokenInvariant;
@@ -30,6 +31,8 @@ pub struct Outcome {
     pub logs: Vec<String>,
     /// The invariants of the file that fail after the call.
     pub broken_invariants: Vec<BrokenInvariant>,
+    #[serde(skip)]
+    pub(super) keys: KeyWriter,
 }
 
 /// The end of a call.
@@ -103,7 +106,14 @@ impl Outcome {
             effects: ran.effects.iter().map(|effect| describe(effect, runner)).collect(),
             logs: logs.collect(),
             broken_invariants,
+            keys: runner.keys.clone(),
         }
+    }
+
+    /// Returns a copy that shows its keys as `other` does. An outcome from a file does not know their types.
+    #[doc(hidden)]
+    pub fn with_key_types_of(&self, other: &Self) -> Self {
+        Self { keys: other.keys.clone(), ..self.clone() }
     }
 
     /// Returns true after a trap or an error, or if an invariant fails.
@@ -131,12 +141,12 @@ fn describe(effect: &Effect, runner: &Runner) -> String {
             )
         }
         Effect::SetTimer { due_us, key, payload } => {
-            let key = StoredKey(key.clone());
+            let key = runner.keys.timer(key);
             let text =
                 format!("set the timer {key} to {} {}", show_time(*due_us), Text::of(payload));
             text.trim_end().to_owned()
         }
-        Effect::CancelTimer { key } => format!("cancel the timer {}", StoredKey(key.clone())),
+        Effect::CancelTimer { key } => format!("cancel the timer {}", runner.keys.timer(key)),
         Effect::CloseSession { session } => format!("close the session {}", session_text(session)),
     }
 }
@@ -145,6 +155,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "result     {}", self.result)?;
         for Write { key, value } in &self.writes {
+            let key = self.keys.row(key.as_bytes());
             match value {
                 Some(value) if value.is_empty() => write!(f, "\nwrites     {key}")?,
                 Some(value) => write!(f, "\nwrites     {key} = {value}")?,

@@ -20,6 +20,7 @@ use quorate_guest::native::ExportedModule;
 
 use super::call::{Call, Input};
 use super::data::{SavedData, SavedSession, session_of};
+use super::key_writer::KeyWriter;
 use super::outcome::Outcome;
 use super::runner::{Runner, Scene, protocol_id, settle};
 use super::{FORMAT, Replay, ReplayError, SavedModule, description};
@@ -229,7 +230,8 @@ impl Source {
     fn runner(&self, hash: ModuleHash) -> Result<Runner, Fault> {
         let manifest = query::load_module(&*self.before, &*self.library, hash)?;
         let limits = query::limits(&*self.before)?.module;
-        Ok(Runner { library: Arc::clone(&self.library), hash, manifest, limits })
+        let keys = KeyWriter::new(&self.library, hash)?;
+        Ok(Runner { library: Arc::clone(&self.library), hash, manifest, limits, keys })
     }
 
     /// Returns each session that exists at some point of the entry.
@@ -270,9 +272,7 @@ struct Attempt {
 
 impl Attempt {
     fn describe(&self, number: usize, runner: Arc<Runner>) -> Result<LoggedCall, Fault> {
-        let decoded = description::decode(self.ran.export, &self.ran.input, |kind, payload| {
-            runner.show(kind, payload)
-        });
+        let decoded = description::decode(self.ran.export, &self.ran.input, &runner);
         let (mut call, mut input) =
             decoded.ok_or_else(|| Fault::new("a call has a malformed input"))?;
         call.client =

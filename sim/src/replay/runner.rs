@@ -20,6 +20,7 @@ use quorate_guest::native::ExportedModule;
 use quorate_upgrade::Invariants;
 
 use super::call::{Call, Input};
+use super::key_writer::KeyWriter;
 use super::text::Text;
 use super::{ReplayError, SavedModule};
 use crate::BrokenInvariant;
@@ -36,6 +37,7 @@ pub(super) struct Runner {
     pub(super) hash: ModuleHash,
     pub(super) manifest: Manifest,
     pub(super) limits: ModuleLimits,
+    pub(super) keys: KeyWriter,
 }
 
 /// A call, and the state that it sees.
@@ -68,7 +70,8 @@ impl Runner {
                 why.detail, why.code
             ))
         })?;
-        Ok(Self { library: Arc::new(library), hash, manifest, limits: limits.clone() })
+        let keys = KeyWriter::new(&library, hash)?;
+        Ok(Self { library: Arc::new(library), hash, manifest, limits: limits.clone(), keys })
     }
 
     /// Fails if this module would misread the rows of `saved`.

@@ -121,7 +121,7 @@ fn compact(json: &str) -> String {
     json.chars().filter(keeps).collect()
 }
 
-fn escape(bytes: &[u8]) -> String {
+pub(super) fn escape(bytes: &[u8]) -> String {
     fn push_bytes(text: &mut String, bytes: &[u8]) {
         for byte in bytes {
             write!(text, "%{byte:02x}").expect("a string can grow");
@@ -156,7 +156,8 @@ fn unescape(text: &str) -> Result<Vec<u8>, &'static str> {
 
 /// A key of the module's data. It is shown as its collection and its parts, such as `orders "ann",42`.
 ///
-/// A key does not store its types, so the parts are a guess.
+/// A key does not store its types, so the parts are a guess. An [`Outcome`](super::Outcome) shows its keys by the
+/// types that the module declares.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredKey(pub(super) Vec<u8>);
 

@@ -14,6 +14,7 @@ mod templates;
 const STOCK: Map<String, u64> = Map::new("stock");
 const TOTAL: Item<u64> = Item::new("total");
 const LAST_CALLER: Item<(Option<String>, bool)> = Item::new("last-caller");
+const BIDS: Map<(String, bool, i32), u64> = Map::new("bids");
 const AUDIT: Timers<()> = Timers::new("audit");
 
 /// The version of the module's code that a test runs.
@@ -34,7 +35,7 @@ thread_local! {
 
 struct Shop;
 
-#[module(name = "shop", collections(STOCK, TOTAL, LAST_CALLER))]
+#[module(name = "shop", collections(STOCK, TOTAL, LAST_CALLER, BIDS))]
 impl Shop {
     #[command]
     fn put(cx: &mut Context<Self>, item: String, count: u64) -> Result<()> {
@@ -63,6 +64,11 @@ impl Shop {
         let rows = if CODE.get() == Code::ScansFurther { usize::MAX } else { 1 };
         let ends = STOCK.iter(cx).take(rows).chain(STOCK.iter(cx).descending().take(1));
         ends.map(|row| Ok(row?.1)).sum()
+    }
+
+    #[command]
+    fn bid(cx: &mut Context<Self>) -> Result<()> {
+        BIDS.insert(cx, &("BTC".to_owned(), true, -3_i32), &5)
     }
 
     #[command]
@@ -228,6 +234,16 @@ fn read_that_the_file_lacks_is_an_error_and_works_with_the_whole_state() {
         );
         assert_eq!(whole.run::<Shop>().unwrap().result.to_string(), result);
     }
+}
+
+#[test]
+fn keys_are_shown_by_their_declared_types() {
+    let replay = saved_command(r#""bid""#);
+    let outcome = replay.run::<Shop>().unwrap();
+    let text = outcome.to_string();
+    assert!(text.contains(r#"writes     bids "BTC",true,-3 = 5"#), "{text}");
+    assert_eq!(&outcome, replay.recorded());
+    assert_eq!(replay.recorded().with_key_types_of(&outcome).to_string(), text);
 }
 
 #[test]

@@ -42,7 +42,8 @@ impl RunOutput<'_> {
     fn text(&self, args: &ReplayRunArgs) -> String {
         let Self { call, recorded, replayed, .. } = self;
         let module = args.module.display();
-        let comparison = if replayed == *recorded {
+        let recorded = recorded.with_key_types_of(replayed);
+        let comparison = if *replayed == recorded {
             format!("with {module}: the same")
         } else {
             format!("with {module}:\n{replayed}")
