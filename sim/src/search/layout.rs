@@ -128,3 +128,21 @@ pub(super) fn timer_kind(key: &[u8]) -> &[u8] {
         collection_in(key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn parts_of_a_key_have_the_json_of_a_payload() {
+        let key = Some(["date", "bool", "i8", "timestamp"].map(str::to_owned).to_vec());
+        let mut layout = Layout::default();
+        layout.add(&[Declared { name: "days".to_owned(), key, ..Declared::default() }]);
+        let stored = b"days\0\x80\x0a\xf9\x3b\x01\x7f\0\0\0\0\0\0\0\x07";
+        let row = layout.row(stored, Some(b"v2 [1]")).unwrap();
+        assert_eq!(row.key, [json!("1970-01-01"), json!(true), json!(-1), json!(7)]);
+        assert_eq!(row.value, json!([1]));
+    }
+}
