@@ -434,7 +434,8 @@ where
 
     fn stored(&self) -> Vec<Stored> {
         // These types describe only the entries whose key begins with `JOB`.
-        vec![Stored::new::<u64, Job<J>, Json>(self.records.name.0, "jobs").with_rows(JOB)]
+        let stored = Stored::new::<u64, Job<J>, Json>(self.records.name.0, "jobs").with_rows(JOB);
+        vec![stored.forbidding_retries(self.records.forbids_retries::<M>())]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

@@ -21,7 +21,7 @@
 //! The *library* is the SDK with which a module was built. It describes the module's collections to the node.
 //! `described` is `partly` for the library of release 0.1.3, and `no` for older modules and those without a library.
 //! If the values are JSON objects, `columns` lists their members. `names` has a member's name and aliases, in no order.
-//! `editable` says that operators may correct the rows, or retry a failed job.
+//! `editable` says that operators may correct the rows, or discard a failed job.
 //!
 //! # Rows
 //!
@@ -111,6 +111,8 @@ pub struct CatalogCollection {
     /// The version in which rows are written.
     pub version: u32,
     pub editable: bool,
+    /// True for jobs that operators may try again. A library before release 0.3.0 may still refuse that.
+    pub retryable: bool,
     pub columns: Vec<Column>,
     pub indexes: Vec<CatalogIndex>,
     #[serde(skip_serializing_if = "Option::is_none")]

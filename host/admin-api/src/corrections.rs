@@ -9,6 +9,7 @@
 //!
 //! The actions are `set`, `patch`, `delete` and `retry`. `seen` has the whole value, and is absent for a job.
 //! `retry` and `delete` take a failed job, with its id as the key.
+//! If the correction would break an invariant, the error's `objections` has the name to put into `accept`.
 //!
 //! The module's *verdict* is its final answer: success, `value-changed` or `correction-refused`. After
 //! `outcome-unknown` or no answer, repeat the same request until you get a verdict. That is safe, because for at least

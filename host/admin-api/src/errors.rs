@@ -21,7 +21,7 @@ pub struct ErrorBody {
     /// Admin address of the leader, if the request must go there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The objections to a deployment or rollback that the request has not accepted.
+    /// The objections to a deployment, rollback or correction that the request has not accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objections: Vec<Objection>,
 }

@@ -131,6 +131,9 @@ pub struct Status {
     pub failures: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused: Vec<PausedFunction>,
+    /// True if the operator who has asked may not change the cluster, as for a viewer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
     /// Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offer: Option<Offer>,

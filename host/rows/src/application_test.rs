@@ -249,6 +249,19 @@ fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
 }
 
 #[test]
+fn catalog_says_which_jobs_can_be_retried() {
+    for (is_editable, forbids_retries, expected) in
+        [(true, false, true), (true, true, false), (false, false, false)]
+    {
+        let mails = declared("mails", "jobs", &["u64"]);
+        let mut fixture = Fixture::default();
+        fixture.declared.push(Declared { is_editable, forbids_retries, ..mails });
+        let catalog = fixture.application().catalog().unwrap();
+        assert_eq!(catalog.collections[0].retryable, expected);
+    }
+}
+
+#[test]
 fn jobs_are_listed_by_their_state() {
     let mut fixture = Fixture::default();
     fixture.declared.push(declared("mails", "jobs", &["u64"]));

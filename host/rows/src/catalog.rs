@@ -68,6 +68,7 @@ impl Application {
             codec: declared.codec.clone(),
             version: declared.version,
             editable: declared.is_editable,
+            retryable: is_jobs && declared.is_editable && !declared.forbids_retries,
             columns: declared.columns.clone(),
             indexes: self.indexes_of(&declared.name),
             jobs: if is_jobs { Some(self.job_counts(&declared.name)?) } else { None },

@@ -31,6 +31,8 @@ pub struct Declared {
     pub version: u32,
     /// True if operators may correct the rows.
     pub is_editable: bool,
+    /// True for jobs that the module is known not to try again for an operator.
+    pub forbids_retries: bool,
     /// Empty unless the values are objects in JSON.
     pub columns: Vec<Column>,
     /// The type in which rows are written.
@@ -133,6 +135,7 @@ fn declared(collection: &Collection, description: &Description) -> Declared {
         codec: collection.codec.clone(),
         version: collection.version(),
         is_editable: collection.edits,
+        forbids_retries: collection.retries == Some(false),
         columns,
         row_type: collection.value.clone(),
         lists_current_names_first: description.language == "typescript",

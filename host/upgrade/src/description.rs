@@ -137,6 +137,8 @@ pub(crate) struct Collection {
     /// True if operators may correct the rows.
     #[serde(default)]
     pub(crate) edits: bool,
+    /// False for jobs that operators may discard, but not try again. Libraries before release 0.3.0 leave it out.
+    pub(crate) retries: Option<bool>,
     /// The encoding of the values: `json`, `postcard` or `raw`.
     #[serde(default)]
     pub(crate) codec: String,

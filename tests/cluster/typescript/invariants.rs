@@ -123,6 +123,8 @@ async fn correction_breaks_only_an_invariant_that_it_names() {
     for line in ["data patch accounts 1 cents=70", "data delete accounts 1", "data set total 70"] {
         assert_ends(&mut quorate(line), 1, refusal);
     }
+    let objection = r#""name":"invariant total-is-the-sum","kind":"broken-invariant""#;
+    assert_ends(&mut quorate("data set total 70 -o json"), 1, objection);
     assert_ends(&mut quorate("data get accounts 1"), 0, "250");
     succeeded(&mut quorate(r#"data set accounts 2 {"cents":0}"#));
 

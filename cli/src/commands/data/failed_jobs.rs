@@ -1,7 +1,7 @@
 //! `quorate data retry` and `discard`: the two ways in which an operator ends the stay of a failed job.
 
 use clap::Args;
-use quorate_admin_api::CorrectionAction;
+use quorate_admin_api::{CorrectionAction, CorrectionRequest};
 use quorate_operator::Cluster;
 
 use super::correct::new_request;
@@ -38,6 +38,9 @@ pub(crate) struct FailedJobsArgs {
     /// Take all failed jobs, one after the other
     #[arg(long, conflicts_with = "id")]
     all: bool,
+    /// Go on although that breaks 'invariant NAME'
+    #[arg(long, value_name = "INVARIANT")]
+    accept: Vec<String>,
 }
 
 pub(super) async fn retry(args: &FailedJobsArgs, options: &GlobalArgs) -> Result {
@@ -78,7 +81,10 @@ async fn correct_each(
     let effect =
         if action == CorrectionAction::Retry { "gets another attempt" } else { "is deleted" };
     for id in ids {
-        let request = new_request(action, &args.jobs, Some(id.to_string()))?;
+        let request = CorrectionRequest {
+            accept: args.accept.clone(),
+            ..new_request(action, &args.jobs, Some(id.to_string()))?
+        };
         let corrected = cluster.correct(&request).await?;
         let text = format!("job {id} {effect}, as of entry {}", corrected.index);
         print_result(&corrected, |_| text, options)?;

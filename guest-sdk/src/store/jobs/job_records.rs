@@ -163,6 +163,13 @@ impl<J> JobRecords<J> {
         }
     }
 
+    /// A `#[job_failed]` function may have made up for the failure, as with a refund, so its jobs must allow a retry.
+    pub(super) fn forbids_retries<M: Module>(&self) -> bool {
+        let may_be_handled =
+            M::__JOBS_WITH_FAILURE_HOOK.is_none_or(|names| names.contains(&self.name.0));
+        may_be_handled && !self.allows_retry
+    }
+
     /// Returns a number that selects the same partition as the partition key of the command that submitted a typed job.
     /// If a command for the customer ann has submitted the job, the module needs this number when the job ends, to
     /// generate ids in ann's partition.

@@ -166,12 +166,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     }
 
     /// Gives a failed job one more attempt. The job keeps its id and its idempotency key.
-    ///
-    /// A `#[job_failed]` function may have made up for the failure, as with a refund, so its jobs must allow a retry.
     pub(in crate::store) fn retry_failed(&mut self, mut job: Job<J>) -> Result<()> {
         let name = self.records.name.0;
-        let may_be_handled = M::__JOBS_WITH_FAILURE_HOOK.is_none_or(|names| names.contains(&name));
-        if may_be_handled && !self.records.allows_retry {
+        if self.records.forbids_retries::<M>() {
             let text = format!(
                 "`job_failed` may have made up for the failure of this job of {name}, as with a refund. Submit a new \
                  job, or declare the jobs with `.allow_retry()` if another attempt is safe"

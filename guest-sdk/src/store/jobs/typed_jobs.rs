@@ -450,7 +450,8 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<u64, Job<J>, Json>(self.__name(), "jobs").with_rows(JOB)]
+        let stored = Stored::new::<u64, Job<J>, Json>(self.__name(), "jobs").with_rows(JOB);
+        vec![stored.forbidding_retries(self.jobs.records.forbids_retries::<M>())]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

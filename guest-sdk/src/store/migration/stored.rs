@@ -66,6 +66,8 @@ pub struct Stored {
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     /// The versions that a stored row can have, and the upgrades between them.
     versions: RowVersions,
+    /// True for jobs that an operator may not try again.
+    forbids_retries: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -105,6 +107,7 @@ impl Stored {
             formats: C::__formats,
             rewrite,
             versions: RowVersions::PLAIN,
+            forbids_retries: false,
         }
     }
 
@@ -153,6 +156,10 @@ impl Stored {
         Self { row_marker: Some(first_byte), ..self }
     }
 
+    pub(in crate::store) fn forbidding_retries(self, forbids_retries: bool) -> Self {
+        Self { forbids_retries, ..self }
+    }
+
     pub(in crate::store) fn with_versions(self, versions: RowVersions) -> Self {
         Self { versions, ..self }
     }
@@ -174,8 +181,9 @@ impl Stored {
         let key: Vec<_> = (self.key_types)().iter().map(|name| quoted(name)).collect();
         let key = key.join(",");
         let index = self.index.map(IndexOptions::describe).unwrap_or_default();
+        let retries = if self.forbids_retries { r#","retries":false"# } else { "" };
         format!(
-            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","key":[{key}],"edits":{allows_edits},"value":{value},"formats":{formats}{versions}{index}}}"#
+            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","key":[{key}],"edits":{allows_edits},"value":{value},"formats":{formats}{versions}{index}{retries}}}"#
         )
     }
 

@@ -26,7 +26,7 @@ export interface Editable {
   rows?: EditableRows;
   /** Only a table has this. */
   readonly indexes?: readonly StoredIndex<unknown, unknown, unknown>[];
-  readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed" | "discardFailed">;
+  readonly jobs?: Pick<JobScheduler<unknown>, "allowsRetry" | "retryFailed" | "discardFailed">;
 }
 
 /** The option `edits` of `defineModule`. `start` sets it. */

@@ -94,6 +94,11 @@ impl Operator {
         if self.access.is_some() { Some(&self.certificate.name) } else { None }
     }
 
+    /// An admin whose key may not send commands counts as a viewer.
+    pub(super) fn may_change(&self) -> bool {
+        self.role == Some(Role::Admin) && self.has_listed_key(|client| client.rights.may_command())
+    }
+
     fn is_listed(&self) -> bool {
         self.has_listed_key(|_| true)
     }
@@ -143,8 +148,7 @@ impl Operator {
         match role {
             Role::Backup if is_for_backup(request) => None,
             Role::Backup => Some(format!("{name} may only make backups")),
-            Role::Admin if self.has_listed_key(|client| client.rights.may_command()) => None,
-            // An admin whose key may not send commands counts as a viewer.
+            Role::Admin if self.may_change() => None,
             Role::Admin | Role::Viewer => why_viewer_may_not(name, request),
         }
     }

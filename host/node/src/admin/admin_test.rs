@@ -47,6 +47,10 @@ async fn serve(router: Router) -> HttpServer {
 
 /// Starts the API of a node that has not opened its files yet.
 async fn starting_node() -> HttpServer {
+    serve(router_of_starting_node()).await
+}
+
+fn router_of_starting_node() -> Router {
     let driver = Driver::node().unwrap();
     let node_id = 1;
     let state = AdminState::new(
@@ -58,7 +62,7 @@ async fn starting_node() -> HttpServer {
         Arc::new(NoClients),
         driver,
     );
-    serve(router(Arc::new(state))).await
+    router(Arc::new(state))
 }
 
 /// Sends `request` and returns the status line and the body of the response.
@@ -376,6 +380,28 @@ async fn operators_have_the_rights_of_their_certificate() {
     check_rights(&server, &authority).await;
     check_audit_lines(&log.text());
     check_strangers_are_refused(&server, &authority, &log).await;
+}
+
+#[tokio::test]
+async fn status_says_whether_the_operator_may_change_anything() {
+    let authority = Authority::new();
+    let identity = Some(node_identity(&authority));
+    let address = "127.0.0.1:0".parse().unwrap();
+    let driver = Driver::node().unwrap();
+    let server = super::serve(address, "node", router_of_starting_node(), identity, driver);
+    let server = server.await.unwrap();
+    for (name, is_read_only) in [
+        ("alice.admin", false),
+        ("bob.viewer", true),
+        ("carol.admin", true),
+        ("vault.backup", true),
+    ] {
+        let stream = connect(&server, certificate(&authority, &authority, &[name])).await;
+        let request = "GET /v1/status HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
+        let (_, body) = exchange_over(stream, request).await;
+        let status: Status = serde_json::from_str(&body).unwrap();
+        assert_eq!(status.read_only, is_read_only, "{name}");
+    }
 }
 
 async fn connect(server: &HttpServer, tls: Tls) -> impl AsyncRead + AsyncWrite + Unpin {

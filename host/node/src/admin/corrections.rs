@@ -12,7 +12,9 @@
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use quorate_admin_api::{Corrected, CorrectionAction, CorrectionRequest, ErrorCode};
+use quorate_admin_api::{
+    Corrected, CorrectionAction, CorrectionRequest, ErrorCode, Objection, ObjectionKind,
+};
 use quorate_core::correction::{self, CONFIRMATION, Correction, UNSUPPORTED, VALUE_CHANGED};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::module::ModuleHash;
@@ -107,9 +109,13 @@ async fn check_invariants(
     let Some(BrokenInvariant { place, message }) = admin.driver.blocking(work).await? else {
         return Ok(());
     };
-    Err(refused(&format!("the correction would break the {place}: {message}")).hint(&format!(
-        "use a command of the module, or, if further corrections restore the rule, repeat with --accept '{place}'"
-    )))
+    let remedy = "use a command of the module";
+    let hint = format!(
+        "{remedy}, or, if further corrections restore the rule, repeat with --accept '{place}'"
+    );
+    let refusal = refused(&format!("the correction would break the {place}: {message}"));
+    let objection = Objection::new(ObjectionKind::BrokenInvariant, place, message, remedy);
+    Err(refusal.hint(&hint).objection(objection))
 }
 
 /// Checks and completes a correction. Fails if the module does not describe its collections: it is then too old for

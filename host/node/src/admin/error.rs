@@ -5,7 +5,7 @@ use std::fmt;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
+use quorate_admin_api::{ApiError, ErrorBody, ErrorCode, Objection};
 use quorate_core::state::Fault;
 use quorate_raft::NotLeader;
 
@@ -62,6 +62,12 @@ impl HttpError {
     /// Adds advice for the operator.
     pub(super) fn hint(mut self, hint: &str) -> Self {
         self.body.hint = Some(hint.to_owned());
+        self
+    }
+
+    /// Adds a reason for the refusal that a repeated request can accept by its name.
+    pub(super) fn objection(mut self, objection: Objection) -> Self {
+        self.body.objections.push(objection);
         self
     }
 

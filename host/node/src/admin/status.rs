@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
+use axum::{Extension, Json};
 use quorate_admin_api::{
     BusyStatus, ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role,
     Status,
@@ -20,14 +20,15 @@ use quorate_raft::{RaftRole, types};
 use quorate_runtime::build::BuildInfo;
 use quorate_runtime::metrics::{Function, Slug};
 
+use super::access::Operator;
 use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
 use crate::identity::NodeIdentity;
 use crate::raft_group::RaftGroup;
 use crate::stalls::{self, Activity};
 
-pub(super) async fn status(admin: Admin) -> Json<Status> {
-    Json(admin.status())
+pub(super) async fn status(admin: Admin, Extension(operator): Extension<Operator>) -> Json<Status> {
+    Json(Status { read_only: !operator.may_change(), ..admin.status() })
 }
 
 /// Sets the metrics for the verdict "busy" and for the pauses.
@@ -89,6 +90,7 @@ impl AdminState {
             load: None,
             failures: Vec::new(),
             paused: Vec::new(),
+            read_only: false,
             offer: Some(self.offer.clone()),
         };
         if let Some(group) = self.started() {

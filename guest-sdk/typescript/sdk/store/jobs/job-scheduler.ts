@@ -74,8 +74,8 @@ export abstract class JobScheduler<J> implements Collection {
   readonly indexes = [];
   readonly sessionsPrefix: Bytes;
   readonly records: JobRecords<J>;
+  readonly allowsRetry: boolean;
   private readonly onFailed: FailureHandler<J> | undefined;
-  private readonly allowsRetry: boolean;
   /** The prefix of the timer that gives a worker more jobs. The session follows. */
   private readonly assignTimer: Bytes;
   private readonly timerKey: (id: bigint) => Bytes;

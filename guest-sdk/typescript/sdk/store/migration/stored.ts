@@ -16,7 +16,7 @@ import { calledById } from "../../split/forwards.ts";
 import type { StateVersions } from "../../state-versions.ts";
 import type { AnyType, KeyType } from "../../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "../collection.ts";
-import { allowsEdits } from "../editable.ts";
+import { allowsEdits, findEditable } from "../editable.ts";
 import type { RowVersions } from "../table/row-versions.ts";
 import { fingerprintAt, outlineOf } from "./stored-fingerprints.ts";
 import { keyFields, storedType, storedValue } from "./stored-type.ts";
@@ -71,6 +71,7 @@ export function describeTypes(stateVersions: StateVersions, dropped: readonly st
     index,
     // Timers can have the name of a collection.
     edits: kind !== "timers" && allowsEdits(name),
+    retries: kind === "jobs" ? findEditable(name)?.jobs?.allowsRetry : undefined,
     codec: value ? "json" : "raw",
     ...(value ? storedValue(value) : { value: "bytes", formats: {} }),
     version: versions?.newest,
