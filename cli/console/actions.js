@@ -39,26 +39,36 @@ export function button(title, output, work, properties = {}) {
 }
 
 /**
- * Marks a button as one that `main.js` disables while the cluster has no leader. Returns the button.
+ * Creates a `button` that changes the cluster. `main.js` disables it whenever that is not possible.
  * @param {Cluster} cluster
- * @param {HTMLButtonElement} element
+ * @param {Parameters<typeof button>} parameters
  */
-export function needsLeader(cluster, element) {
-  element.classList.add("needs-leader");
-  requireLeader(cluster, [element]);
+export function changeButton(cluster, ...parameters) {
+  const element = button(...parameters);
+  element.classList.add("changes-cluster");
+  requireRightToChange(cluster, element);
   return element;
 }
 
 /**
- * Disables buttons while the cluster has no leader, and says so in their tooltip.
+ * Disables a button unless the operator may change the cluster, and the cluster has a leader.
  * @param {Cluster} cluster
- * @param {Iterable<HTMLButtonElement>} buttons
+ * @param {HTMLButtonElement} element
  */
-export function requireLeader({ leader }, buttons) {
-  for (const element of buttons) {
-    element.disabled = !leader;
-    element.title = leader ? "" : "This needs a leader, and the console knows none at the moment.";
-  }
+export function requireRightToChange(cluster, element) {
+  if (!cluster.isReadOnly) return requireLeader(cluster, element);
+  element.disabled = true;
+  element.title = "Your identity may look, but not change anything.";
+}
+
+/**
+ * Disables a button while the cluster has no leader, and says so in its tooltip.
+ * @param {Cluster} cluster
+ * @param {HTMLButtonElement} element
+ */
+export function requireLeader({ leader }, element) {
+  element.disabled = !leader;
+  element.title = leader ? "" : "This needs a leader, and the console knows none at the moment.";
 }
 
 /**

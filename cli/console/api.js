@@ -1,6 +1,6 @@
 // Requests to `quorate console`, the process that serves this page. That process passes them on to the nodes.
 
-/** @import { Corrected, Correction, DryRun, History, Report } from "./types.js" */
+/** @import { Corrected, Correction, DryRun, ErrorBody, History, Report } from "./types.js" */
 import { isJson } from "./format.js";
 
 /** Time limit for the status. `quorate console` needs at most 8 s for it, even if nodes are silent. */
@@ -32,13 +32,14 @@ export const LEADER = "leader";
 
 /** The answer of a node or of `quorate console` to a request that failed. */
 export class RequestError extends Error {
-  /** @param {{ code: string, message: string, hint?: string, objections?: import("./types.js").Objection[] }} error */
-  constructor({ code, message, hint, objections = [] }) {
+  /** @param {ErrorBody} error */
+  constructor({ code, message, hint, objections = [], "log-search": logSearch }) {
     super(hint ? `${message}\n${hint}` : message);
     this.code = code;
     /** The message without the hint. */
     this.reason = message;
     this.objections = objections;
+    this.logSearch = logSearch;
   }
 }
 
@@ -46,6 +47,13 @@ export class RequestError extends Error {
 export const secret = new URLSearchParams(location.search).get("key");
 /** The cluster that this tab shows. Null stands for the first one of the console. */
 export const chosenCluster = new URLSearchParams(location.search).get("cluster");
+
+/** Returns the argument of the open page, such as `orders` in an address that ends with `#data/orders`, or null. */
+export function pageArgument() {
+  const encoded = location.hash.split("/").at(1);
+  // Unlike `decodeURIComponent`, this does not throw for a malformed escape.
+  return new URLSearchParams(`argument=${encoded ?? ""}`).get("argument") || null;
+}
 
 /**
  * @param {string} path
@@ -91,6 +99,16 @@ export const getStatus = () => request("/status", { signal: AbortSignal.timeout(
  */
 export const getFromNode = (node, path) =>
   request(`/nodes/${node}${path}`, { signal: AbortSignal.timeout(READ_MS_MAX) });
+
+/**
+ * Sends a GET request to the leader, once that has applied all acknowledged changes.
+ * @param {string} path
+ */
+export async function getCurrent(path) {
+  // This route waits for the node's data to be current. The routes of settings do not.
+  await getFromNode(LEADER, "/v1/service");
+  return getFromNode(LEADER, path);
+}
 
 /**
  * Sends a POST request to the admin API of a node.

@@ -34,7 +34,7 @@ export class Cluster {
   name = "";
   /** @type {string | null} The random id of the cluster. Null until a node has answered. */
   id = null;
-  /** The start of a command line for this cluster, such as `quorate --service bank`. */
+  /** The start of a command line for this cluster, such as `quorate --endpoints tcp://10.0.0.1:7400`. */
   cli = "quorate";
 
   /** Fetches a new report. Never throws: an error goes into `failure`. */
@@ -48,7 +48,7 @@ export class Cluster {
       const clusterName = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
       this.name = report.service ?? clusterName ?? this.name;
       this.id ??= this.newest?.["cluster-id"] ?? null;
-      if (report["service-flags"]) this.cli = `quorate ${report["service-flags"]}`;
+      this.cli = report.cli;
     } catch (error) {
       this.#report = null;
       this.failure = messageOf(error);
@@ -88,6 +88,11 @@ export class Cluster {
     const statuses = this.nodes.flatMap((node) => node.status ?? []);
     statuses.sort((a, b) => Number(b["applied-index"]) - Number(a["applied-index"]));
     return this.leader ?? statuses.at(0) ?? null;
+  }
+
+  /** True if the console's identity may not change the cluster. */
+  get isReadOnly() {
+    return this.newest?.["read-only"] === true;
   }
 
   /**

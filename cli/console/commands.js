@@ -7,6 +7,7 @@
 /** @import { Cluster } from "./cluster.js" */
 import { ask, button } from "./actions.js";
 import { hasCode, postCommand } from "./api.js";
+import { callErrorView } from "./call-error.js";
 import { create, heading, notice, panel, soft } from "./elements.js";
 import { count, indented, isJson } from "./format.js";
 import { Intention } from "./intention.js";
@@ -88,7 +89,7 @@ const quoteForShell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 /**
  * Shows the reply to a command or query, and the shell command that sends the same JSON.
  * @param {Reply} reply
- * @param {string} program Such as `quorate query`.
+ * @param {string} program Such as `quorate --endpoints tcp://10.0.0.1:7400 query`.
  * @param {string} json
  */
 export const replyView = ({ answer, index }, program, json) => [
@@ -152,7 +153,7 @@ export class CommandSender {
           ),
           ...(reply ? replyView(reply, program, json) : [notice("good", ANSWER_NOT_KEPT)]),
         ],
-        onRefused: (error) => Promise.reject(explain(error)),
+        onRefused: async (error) => callErrorView(explain(error)),
         otherChoices: (key) =>
           create(
             "details",

@@ -1,16 +1,17 @@
-// The dialog in which an operator confirms a *correction*: a change of one row, or another attempt for a job.
+// The dialog in which an operator confirms a *correction*: a change of one row, or of a failed job.
 //
 // The dialog stays open until the correction is applied or the user gives up. So an error never takes the input away,
 // and the same input stays the same intention (intention.js).
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Content } from "./elements.js" */
-/** @import { Corrected, Correction, Entry } from "./types.js" */
-import { button, needsLeader, showDialog } from "./actions.js";
-import { hasCode, messageOf, postCorrection } from "./api.js";
+/** @import { Corrected, Correction, Entry, Objection } from "./types.js" */
+import { button, changeButton, showDialog } from "./actions.js";
+import { hasCode, messageOf, postCorrection, RequestError } from "./api.js";
 import { create, notice, present } from "./elements.js";
 import { count } from "./format.js";
 import { Intention } from "./intention.js";
+import { objectionsNotice } from "./objections.js";
 import { readEntry } from "./stored.js";
 import { differenceView } from "./values.js";
 
@@ -44,6 +45,8 @@ class CorrectionDialog {
   #seen;
   /** @type {Map<string, Intention<Corrected>>} By the JSON of the correction. */
   #intentions = new Map();
+  /** @type {Map<string, string[]>} The accepted objections, by the same JSON. So they do not cover another input. */
+  #consent = new Map();
   #form = create("form", { class: "correction" });
   #output = create("div");
   /** @type {Promise<unknown>} The last attempt to send the correction. */
@@ -64,9 +67,10 @@ class CorrectionDialog {
   async show() {
     const { title, action, isDestructive, content } = this.#question;
     const style = isDestructive ? "main destructive" : "main";
-    const submit = button(action, this.#output, () => this.#send(), { type: "submit", class: style });
+    const properties = { type: "submit", class: style };
+    const submit = changeButton(this.#cluster, action, this.#output, () => this.#send(), properties);
     const cancel = create("button", { type: "button", onclick: () => this.#close() }, "Cancel");
-    const buttons = create("div", { class: "buttons" }, cancel, needsLeader(this.#cluster, submit));
+    const buttons = create("div", { class: "buttons" }, cancel, submit);
     this.#form.append(...present([content, this.#output, buttons]));
     await showDialog(title, { class: "medium" }, this.#form);
     // Closing the dialog does not stop a correction that is on its way, so the caller must learn its outcome.
@@ -95,12 +99,13 @@ class CorrectionDialog {
    * @returns {Intention<Corrected>}
    */
   #intend(correction) {
+    const accept = this.#consent.get(JSON.stringify(correction));
     return new Intention({
       title: this.#question.title.replace(/\?$/, ""),
       send: async (key) => {
         // A lost answer to the check must not count as one to the correction.
         await this.#question.check?.().catch((error) => Promise.reject(new Error(messageOf(error))));
-        return postCorrection({ ...correction, "idempotency-key": key });
+        return postCorrection({ ...correction, accept, "idempotency-key": key });
       },
       onDone: (corrected) => {
         this.#appliedAt = { ...corrected, key: correction.key };
@@ -109,10 +114,30 @@ class CorrectionDialog {
         return !isOpen && notice("good", `It was applied at log entry ${count(corrected.index)}.`);
       },
       onRefused: async (error) => {
-        if (!this.#seen || !hasCode(error, "value-changed") || !this.#form.isConnected) throw error;
-        return this.#conflictView(this.#seen);
+        if (!this.#form.isConnected) throw error;
+        const objections = error instanceof RequestError ? error.objections : [];
+        if (objections.length > 0) return this.#objectionsView(correction, objections);
+        if (this.#seen && hasCode(error, "value-changed")) return this.#conflictView(this.#seen);
+        throw error;
       },
     });
+  }
+
+  /**
+   * Shows the invariants that a correction would break, and lets the user accept that.
+   * @param {Correction} correction
+   * @param {Objection[]} objections
+   */
+  #objectionsView(correction, objections) {
+    const json = JSON.stringify(correction);
+    const acceptAndSend = () => {
+      this.#consent.set(json, [...(this.#consent.get(json) ?? []), ...objections.map(({ name }) => name)]);
+      return this.#send();
+    };
+    const goOn = button(`${this.#question.action} anyway`, this.#output, acceptAndSend);
+    const view = objectionsNotice(objections, goOn);
+    view.append(create("p", {}, "Go on only if your next corrections restore the rule."), goOn);
+    return view;
   }
 
   /**

@@ -4,8 +4,8 @@
 // its answer gets lost, it says that the outcome is unknown, and offers to ask again. This notice outlives its page or
 // dialog: it then moves to the top of the console.
 //
-// Commands and corrections pass the key to the cluster. All other changes name the state that they want, such as
-// "node 2 leads", so a repeat has no further effect without a key.
+// Commands and corrections pass the key to the cluster. All other changes have no key there, so asking again first looks
+// at their effect (settings.js).
 
 /** @import { Content } from "./elements.js" */
 import { button, errorNotice } from "./actions.js";
@@ -30,6 +30,10 @@ const shelter = /** @type {HTMLElement} */ (document.querySelector("#intentions"
  * @property {(key: string) => Content} [otherChoices] Appears below "Ask again".
  * @property {() => void} [onEnd] Runs when the outcome is known, or the user has dismissed the intention.
  */
+
+/** The event with which the element `main` learns that a change may have outdated its page. */
+export const OUTDATED = "outdated";
+const markPageOutdated = () => document.querySelector("main")?.dispatchEvent(new Event(OUTDATED));
 
 /** Returns a key in the CLI's format, whose time shows when a repeat comes too late. */
 function newKey() {
@@ -80,6 +84,7 @@ export class Intention {
     unsettled.delete(this);
     this.#plan.onEnd?.();
     this.#element.remove();
+    markPageOutdated();
   }
 
   /** Moves each unsettled intention that has lost its place to the top of the console. */
@@ -122,6 +127,7 @@ export class Intention {
     }
     this.#settle("done");
     this.#show(this.#plan.onDone(answer));
+    markPageOutdated();
   }
 
   /** @param {"done" | "refused"} outcome */

@@ -1,11 +1,11 @@
 // The entry point of the console. Shows the verdict on the cluster's health, and below it the page that the URL's
 // fragment names. Refreshes both.
 
-import { closeDialogs, keepDoubleClicksInTheirDialog, requireLeader } from "./actions.js";
+import { closeDialogs, keepDoubleClicksInTheirDialog, requireRightToChange } from "./actions.js";
 import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { restoreCommands } from "./commands.js";
-import { create, prose } from "./elements.js";
+import { badge, create, prose } from "./elements.js";
 import { Intention } from "./intention.js";
 import { offerClusters } from "./menu.js";
 import { openCall } from "./pages/call.js";
@@ -70,8 +70,10 @@ function showVerdict() {
   recorder.observe(cluster);
   update(find("#verdict"), verdictView(verdict, cluster.checkedAt));
   update(find("#cluster"), cluster.name);
-  const buttons = /** @type {NodeListOf<HTMLButtonElement>} */ (document.querySelectorAll(".needs-leader"));
-  requireLeader(cluster, buttons);
+  update(find("#rights"), cluster.isReadOnly && badge("unknown", "read-only"));
+  for (const element of document.querySelectorAll(".changes-cluster")) {
+    requireRightToChange(cluster, /** @type {HTMLButtonElement} */ (element));
+  }
   const alarm = cluster.checkedAt === null ? "" : ALARMS[verdict.tone];
   document.title = `${alarm}${page.title} – Quorate ${cluster.name}`;
 }

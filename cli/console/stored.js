@@ -1,7 +1,7 @@
 // Reads what the module has stored, for the pages Data and Jobs.
 //
 // The *catalog* lists the collections, with their kinds, columns and indexes. Each read of the data leaves a line in
-// the audit log, so a page reads only when the user asks for it.
+// the audit log, so a page reads only when the user asks for it, or has changed something.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Fields } from "./json-text.js" */
@@ -10,6 +10,7 @@ import { showError } from "./actions.js";
 import { getFromNode, hasCode, queryText } from "./api.js";
 import { create, notice, panel, placeholder } from "./elements.js";
 import { count, isJson, timeOfDay } from "./format.js";
+import { OUTDATED } from "./intention.js";
 import { splitObject } from "./json-text.js";
 
 /** A table whose row type has several versions stores the version before the JSON of a row, as in `v2 {"room":1}`. */
@@ -95,11 +96,13 @@ export function decodeEntry({ format, value, read, cut }) {
 
 /**
  * Returns the function that the console calls regularly to refresh a page. That function calls `read` only once, as
- * soon as a node answers. Later calls do nothing.
+ * soon as a node answers. Afterwards, only the user's own changes make the page read again.
+ * @param {HTMLElement} main
  * @param {Cluster} cluster
  * @param {() => Promise<void>} read
  */
-export function readOnce(cluster, read) {
+export function readOnce(main, cluster, read) {
+  main.addEventListener(OUTDATED, read);
   let hasRead = false;
   return async () => {
     if (hasRead) return;

@@ -6,8 +6,8 @@ export interface Report {
   healthy: boolean;
   /** The name from `--service`, with the partition. */
   service?: string;
-  /** The flags with which the CLI chooses this cluster. */
-  "service-flags"?: string;
+  /** The start of a command line for this cluster, such as `quorate --endpoints tcp://10.0.0.1:7400`. */
+  cli: string;
   /** The number of partitions of the service. */
   partitions?: number;
   leader?: string;
@@ -54,6 +54,8 @@ export interface Status {
   /** The module cannot keep up. `message` names the function and the caller that take the most time. */
   busy?: { message: string; kind: string; function: string; caller: string };
   paused?: Pause[];
+  /** The console's identity may not change the cluster. */
+  "read-only"?: boolean;
 }
 
 /** A function that the operator `by` has paused. */
@@ -70,6 +72,7 @@ export interface Member {
   raft: string;
   client: string;
   admin: string;
+  voter: boolean;
 }
 
 export interface ModuleName {
@@ -147,7 +150,17 @@ export interface DataCheck {
   complete: boolean;
 }
 
-/** A reason for which the leader refuses a module, unless the request accepts it by its name. */
+/** The error of a node or of `quorate console`. */
+export interface ErrorBody {
+  code: string;
+  message: string;
+  hint?: string;
+  objections?: Objection[];
+  /** The words that find the lines of a failed call in the module's log. */
+  "log-search"?: string | null;
+}
+
+/** A reason for which the leader refuses a module or a correction, unless the request accepts it by its name. */
 export interface Objection {
   name: string;
   kind: string;
@@ -348,8 +361,10 @@ export interface Collection {
   codec: string;
   /** The newest version of the rows' type. */
   version: number;
-  /** Operators may correct the rows, or try the failed jobs again. */
+  /** Operators may correct the rows, or discard the failed jobs. */
   editable: boolean;
+  /** Operators may try the failed jobs again. Nodes of release 0.2.0 do not know this. */
+  retryable?: boolean;
   columns: Column[];
   indexes: Index[];
   jobs?: JobCounts;
@@ -413,7 +428,7 @@ export interface RowCount extends DataSource {
   skipped?: SkippedRows;
 }
 
-/** An operator's change of one row, or another attempt for a failed job. */
+/** An operator's change of one row, or of a failed job. */
 export interface Correction {
   collection: string;
   /** The key of the row, or the id of the job. An item has none. */
@@ -425,6 +440,8 @@ export interface Correction {
   seen?: { format: string; value: string; unreadable: boolean };
   /** A new row needs it in a service with several partitions. */
   "partition-key"?: string;
+  /** The names of the objections that the operator has accepted. */
+  accept?: string[];
 }
 
 /** The log entry that has applied a correction. */

@@ -2,7 +2,7 @@
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
-/** @import { Status } from "./types.js" */
+/** @import { Report, Status } from "./types.js" */
 import { create, list, prose, soft } from "./elements.js";
 import { duration, plural } from "./format.js";
 
@@ -28,7 +28,7 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
     const summary = "No leader answers the console. Without a leader, commands and queries fail.";
     return { tone: "bad", title: "The cluster is unhealthy: no leader", summary, lines };
   }
-  const summary = describeFaultTolerance(leader, report.healthy);
+  const summary = describeFaultTolerance(leader, report);
   // "Busy" must not hide a different problem, such as a lost node.
   const busy = report.nodes.flatMap((node) => ("error" in node ? [] : (node.busy?.message ?? [])));
   const isOnlyBusy = report.problems.every((problem) => busy.some((message) => problem.includes(message)));
@@ -46,10 +46,13 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
  * Says how many more voters may fail. Only a healthy cluster gets a promise, because a voter that answers
  * may still be of no use.
  * @param {Status} leader
- * @param {boolean} isHealthy
+ * @param {Report} report
  */
-function describeFaultTolerance({ "node-id": id, health }, isHealthy) {
-  if (!health) return `Node ${id} leads.`;
+function describeFaultTolerance({ "node-id": id, health, members }, { healthy: isHealthy, nodes }) {
+  const silent = nodes.flatMap((node) => ("error" in node ? node["node-id"] : []));
+  const reached = members.filter((member) => member.voter && !silent.includes(member.id));
+  // The leader notices a lost voter later than the console, or still reaches it. Neither number is certain then.
+  if (!health || health["voters-answering"] > reached.length) return `Node ${id} leads.`;
   const { voters, "voters-answering": answering } = health;
   const spare = answering - (Math.floor(voters / 2) + 1);
   const state = `Node ${id} leads, with ${answering} of ${plural(voters, "voter")}.`;

@@ -12,14 +12,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
+use quorate_tests::tally::Tally;
 use quorate_tests::{Cluster, Process, Settings, free_ports, succeed, wait_until};
 use serde_json::json;
 
 use super::interop::environment::Environment;
 use super::typescript::project::Project;
 
-/// The shell script that `quorate work` runs for each job `reminders` of `console/clinic.ts`. If the payload on its
-/// input is `slow`, it waits until its parent, the worker, has ended. Any other job fails at once.
+/// The shell script that `quorate work` runs for each job `reminders` or `refunds` of `console/clinic.ts`. If the payload
+/// on its input is `slow`, it waits until its parent, the worker, has ended. Any other job fails at once.
 const WORKER_SCRIPT: &str =
     "if grep -q slow; then while kill -0 $PPID; do sleep 1; done; fi; exit 1";
 
@@ -131,6 +132,10 @@ async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mu
             let output = cluster.quorate(arguments).unwrap();
             assert!(output.status.success(), "{output:?}");
         }
+        ["quorate-fails", arguments @ ..] => {
+            let output = cluster.quorate(arguments).unwrap();
+            assert_eq!(output.status.code(), Some(1), "{output:?}");
+        }
         _ => panic!("the script asks for {words:?}"),
     };
     serve_script(scenario, parameters, carry_out).await;
@@ -140,6 +145,39 @@ async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mu
 #[ignore = "tools"]
 async fn command_runs_once_despite_double_clicks_and_lost_answers() {
     run_in_browser("commands", "counter").await;
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn pause_and_limit_take_effect_once() {
+    run_in_browser("settings", "counter").await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn aborted_migration_stays_aborted() {
+    // The outcome at address 1024 begins with 2, which asks for another step.
+    let migrate =
+        "(i32.store8 (i32.const 1024) (i32.const 2)) (return (i64.const 0x0000040000000002))";
+    let directory = tempfile::tempdir().unwrap();
+    let save = |name: &str, module: Tally| {
+        let file = directory.path().join(name);
+        std::fs::write(&file, module.wasm()).unwrap();
+        file.display().to_string()
+    };
+    let module = save("first.wasm", Tally::new(1, 1));
+    let endless = save("endless.wasm", Tally { migrate, ..Tally::second() });
+    let settings = Settings { nodes: 1, module, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let console = Console::start(&mut Console::command(&cluster));
+    let parameters = json!({ "address": console.address, "module": endless });
+    run_script("migration", &parameters, &mut cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn log_stays_complete_across_the_restart_of_a_node() {
+    run_in_browser("restartedLog", "probe").await;
 }
 
 #[tokio::test]
@@ -172,8 +210,10 @@ async fn pages_show_and_correct_the_application() {
     let has_snapshot = async || cluster.quorate(&verify).unwrap().status.success();
     wait_until("the archive has a snapshot", has_snapshot).await;
 
-    let work = ["work", "reminders", "--jobs", "2", "--exec", WORKER_SCRIPT];
-    let _worker = Process::spawn(&mut cluster.quorate_command(&work));
+    let _workers = ["reminders", "refunds"].map(|jobs| {
+        let work = ["work", jobs, "--jobs", "2", "--exec", WORKER_SCRIPT];
+        Process::spawn(&mut cluster.quorate_command(&work))
+    });
     let console = Console::start(Console::command(&cluster).args(["--from", &archive]));
     // A second console has the identity of a viewer, an operator who may not read the data.
     let viewer = cluster.keys().join("viewer");

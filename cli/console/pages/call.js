@@ -5,8 +5,9 @@
 /** @import { Form } from "../form.js" */
 /** @import { Variant } from "../schema.js" */
 /** @import { CallKind, Schema } from "../types.js" */
-import { button, errorNotice, requireLeader } from "../actions.js";
+import { button, requireLeader } from "../actions.js";
 import { getFromNode, hasCode, messageOf, postQuery, postToNode } from "../api.js";
+import { callErrorView } from "../call-error.js";
 import { CommandSender, replyView } from "../commands.js";
 import { create, docComment, heading, notice } from "../elements.js";
 import { formOf } from "../form.js";
@@ -74,13 +75,19 @@ function activeSchema(cluster) {
 class CallEditor {
   /** @type {CallKind} */
   kind = "query";
-  payload = create("textarea", { spellcheck: "false" });
+  payload = create("textarea", { spellcheck: "false", oninput: () => this.#protectOwnJson() });
   #cluster;
   #onChoice;
   /** @type {Schema | null} Without a schema there is no form, and the user writes the JSON. */
   #schema = null;
   #variantChoice = create("select", { onchange: () => this.#choose(), hidden: true });
   #formArea = create("div", { class: "form" });
+  #ownJsonRemark = create(
+    "p",
+    { class: "soft", hidden: true },
+    "The fields are locked, because you have edited the JSON. ",
+    create("button", { type: "button", onclick: () => this.#writeJson() }, "Discard my edits"),
+  );
   /** @type {Form | null} */
   #form = null;
   /** Numbers the calls of `#openVariant`, so that a slow call does not overwrite the form of a later one. */
@@ -101,6 +108,7 @@ class CallEditor {
       create("div", { class: "buttons" }, kinds, this.#variantChoice),
       this.#formArea,
       create("label", {}, "JSON", this.payload),
+      this.#ownJsonRemark,
     ];
   }
 
@@ -134,7 +142,21 @@ class CallEditor {
   }
 
   #isWrittenByHand() {
-    return this.payload.value !== (this.#form?.json() ?? "");
+    return this.payload.value !== "" && this.payload.value !== this.#form?.json();
+  }
+
+  /** Replaces the JSON with that of the form. */
+  #writeJson() {
+    this.payload.value = this.#form?.json() ?? "";
+    this.#protectOwnJson();
+  }
+
+  /** Locks the form while the JSON is written by hand, because each keystroke in a field would overwrite that JSON. */
+  #protectOwnJson() {
+    const controls = [...this.#formArea.querySelectorAll("input, select")];
+    const isLocked = controls.length > 0 && this.#isWrittenByHand();
+    for (const control of controls) control.toggleAttribute("disabled", isLocked);
+    this.#ownJsonRemark.hidden = !isLocked;
   }
 
   /**
@@ -163,7 +185,7 @@ class CallEditor {
     this.#onChoice();
     this.#form = null;
     this.#formArea.replaceChildren();
-    this.payload.value = "";
+    this.#writeJson();
     this.#openVariant();
   }
 
@@ -177,12 +199,11 @@ class CallEditor {
     if (thisOpening !== this.#latestOpening) return;
     const keepsJson = this.#isWrittenByHand();
     const focusedId = document.activeElement?.id;
-    const showJson = () => {
-      this.payload.value = this.#form?.json() ?? "";
-    };
+    const showJson = () => this.#writeJson();
     this.#form = schema && variant ? formOf(schema, variant, order, showJson, this.#form?.inputs()) : null;
     if (this.#form && !keepsJson) showJson();
     this.#formArea.replaceChildren(...(schema ? [this.#variantView(schema, variant)] : []));
+    this.#protectOwnJson();
     if (focusedId) document.getElementById(focusedId)?.focus();
   }
 
@@ -219,7 +240,7 @@ export function openCall(main, cluster) {
     try {
       result.append(...replyView(await postQuery(json), `${cluster.cli} query`, json));
     } catch (error) {
-      result.append(errorNotice(explain(error)));
+      result.append(callErrorView(explain(error)));
     }
   };
   const sendButton = button("Send", output, send, { class: "main", type: "submit" });
@@ -227,7 +248,7 @@ export function openCall(main, cluster) {
   const form = create("form", { class: "panel padded call" }, editor.view(), buttons);
   main.append(heading("Call the module"), form, output);
   return async () => {
-    requireLeader(cluster, [sendButton]);
+    requireLeader(cluster, sendButton);
     const hash = cluster.newest?.module?.hash;
     // The console calls this function regularly. Read the schema again only if a different module has become active.
     // `hash` is undefined while no node answers.

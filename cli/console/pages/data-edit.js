@@ -15,6 +15,7 @@ import { count, indented, isJson } from "../format.js";
 import { joinObject } from "../json-text.js";
 import { decodeEntry, readCatalog } from "../stored.js";
 import { columnOf, entryView, timeOf } from "../values.js";
+import { trimKey } from "./data-filter.js";
 import { collectionTitle } from "./data-rows.js";
 
 /** @typedef {(cluster: Cluster, collection: Collection, entry: Entry) => Promise<string | null>} Form */
@@ -74,9 +75,10 @@ export function addRow(cluster, collection) {
   ];
   /** @returns {Correction} */
   const read = () => {
-    if (collection.kind !== "item" && key.value === "") throw new Error("The row needs a key.");
+    const trimmedKey = trimKey(key.value, collection.key);
+    if (collection.kind !== "item" && trimmedKey === "") throw new Error("The row needs a key.");
     return {
-      ...targetOf(collection, key.value),
+      ...targetOf(collection, trimmedKey),
       action: "set",
       value: checkedJson(value.value, "The row"),
       "partition-key": partitionKey.value || undefined,

@@ -48,6 +48,14 @@ const LOCAL_TIME = /^\d{4}-\d\d-\d\d( \d\d:\d\d(:\d\d)?)?$/;
 const KEY_PART = /\s*"(?:[^"\\]|\\.)*"|[^,]+/g;
 
 /**
+ * Removes the spaces around a key that the user has typed, and around its parts. Only quotes keep such spaces.
+ * @param {string} text
+ * @param {string[] | null} types The types of the parts. A comma in a single part separates nothing.
+ */
+export const trimKey = (text, types) =>
+  (types?.length ?? 1) > 1 ? text.replace(KEY_PART, (part) => part.trim()) : text.trim();
+
+/**
  * Converts the local times in a bound to RFC 3339. The page shows no fractions, so a time stands for its whole second,
  * minute or day, of which this takes the first or the last instant.
  * @param {string} bound
@@ -175,7 +183,7 @@ export function createFilter(collection, showRows, countRows) {
     // An empty field sets no bound.
     /** @type {(field: HTMLInputElement, instant: "first" | "last") => string | undefined} */
     const boundOf = (field, instant) =>
-      withExactTimes(field.value, chosenTypes() ?? [], instant) || undefined;
+      withExactTimes(trimKey(field.value, chosenTypes()), chosenTypes() ?? [], instant) || undefined;
     const from = boundOf(value, "first");
     const to = boundOf(condition.value === "range" ? upperBound : value, "last");
     const isRange = condition.value === "range" || from !== to;

@@ -2,7 +2,7 @@
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Collection, Entry } from "../types.js" */
-import { button, needsLeader, showDialog, showError } from "../actions.js";
+import { changeButton, showDialog, showError } from "../actions.js";
 import { create, notice, panel, placeholder, prose, soft } from "../elements.js";
 import { bytes, indented } from "../format.js";
 import { decodeEntry, readEntry } from "../stored.js";
@@ -15,7 +15,7 @@ import { historyView } from "./data-history.js";
  * @param {Cluster} cluster
  * @param {Collection} collection
  * @param {string} key
- * @param {(result: string) => Promise<void>} onCorrected Gets a sentence that says what was changed.
+ * @param {(result: string) => void} onCorrected Gets a sentence that says what was changed.
  */
 export async function showRow(cluster, collection, key, onCorrected) {
   const output = create("div", { "aria-live": "polite" });
@@ -31,11 +31,12 @@ export async function showRow(cluster, collection, key, onCorrected) {
         if (result) {
           output.replaceChildren(notice("good", result));
           history.refresh();
+          onCorrected(result);
         }
         // Read the row also if the user has left, because somebody else may have changed it.
-        await Promise.all([load(), result && onCorrected(result)]);
+        await load();
       };
-      return needsLeader(cluster, button(title, output, correct));
+      return changeButton(cluster, title, output, correct);
     });
   const load = async () => {
     try {

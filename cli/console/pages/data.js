@@ -9,7 +9,8 @@
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Catalog, Collection, CollectionSize } from "../types.js" */
-import { button, needsLeader, showError } from "../actions.js";
+import { button, changeButton, showError } from "../actions.js";
+import { pageArgument } from "../api.js";
 import { create, detail, heading, notice, panel, placeholder, prose, soft } from "../elements.js";
 import { bytes, count, plural } from "../format.js";
 import { Pager } from "../pager.js";
@@ -40,13 +41,6 @@ function mostInteresting(collections) {
   return [...withIndexes, ...withColumns, ...tables, ...collections.filter(isTable), ...collections].at(0);
 }
 
-/** Returns the name in an address that ends with `#data/NAME`, or null. */
-function nameInAddress() {
-  const encoded = location.hash.split("/").at(1);
-  // Unlike `decodeURIComponent`, this does not throw for a malformed escape.
-  return new URLSearchParams(`name=${encoded ?? ""}`).get("name") || null;
-}
-
 /**
  * Draws the page into `main`. Returns the function that the console calls regularly to refresh it. That function reads
  * the data only once, as soon as a node answers.
@@ -55,7 +49,7 @@ function nameInAddress() {
  */
 export function openData(main, cluster) {
   const page = new DataPage(main, cluster);
-  return readOnce(cluster, () => page.reload());
+  return readOnce(main, cluster, () => page.reload());
 }
 
 class DataPage {
@@ -106,7 +100,7 @@ class DataPage {
     // The rows do not wait for the count.
     this.#count().catch((error) => showError(this.#output, error));
     const collections = this.#collections();
-    const name = this.#chosen?.name ?? nameInAddress();
+    const name = this.#chosen?.name ?? pageArgument();
     const collection = name ? collections.find((other) => other.name === name) : mostInteresting(collections);
     if (!collection) {
       this.#chosen = undefined;
@@ -154,8 +148,7 @@ class DataPage {
   #open(collection) {
     this.#choose(collection);
     /** @param {string} key */
-    const openRow = (key) =>
-      showRow(this.#cluster, collection, key, (result) => this.#finishCorrection(result));
+    const openRow = (key) => showRow(this.#cluster, collection, key, (result) => this.#showResult(result));
     // `showRows` and `filter` need each other. `showRows` runs only after `filter` is set.
     const showRows = () =>
       this.#pager.show(rowListing(this.#cluster, collection, filter.read(), this.#source, openRow));
@@ -195,7 +188,7 @@ class DataPage {
   #drawTitle(collection) {
     const add = async () => {
       const result = await addRow(this.#cluster, collection);
-      if (result) await this.#finishCorrection(result);
+      if (result) this.#showResult(result);
     };
     // An *item* is a collection that holds at most one value.
     const isFullItem = collection.kind === "item" && collection.keys > 0;
@@ -203,7 +196,7 @@ class DataPage {
     this.#title.replaceChildren(
       create("h3", {}, collectionTitle(collection.name)),
       this.#description,
-      canAdd ? needsLeader(this.#cluster, button("Add a row", this.#output, add)) : "",
+      canAdd ? changeButton(this.#cluster, "Add a row", this.#output, add) : "",
     );
   }
 
@@ -231,9 +224,8 @@ class DataPage {
   }
 
   /** @param {string} result A sentence that says what was changed. */
-  async #finishCorrection(result) {
+  #showResult(result) {
     this.#output.replaceChildren(notice("good", result));
-    await this.reload();
   }
 }
 

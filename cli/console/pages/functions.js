@@ -1,15 +1,18 @@
-// The page with the rate, the errors and the time of each function, and with the time of each client.
+// The page with the rate, the errors and the time of each function, and with the time of each client. It also pauses
+// and resumes functions.
+//
 // A function is a command, query, timer, hook or background task. The numbers come from the metrics of the nodes, which
 // recorder.js collects. A `Series` is one counter of one node, with its labels.
 
 /** @import { Cluster } from "../cluster.js" */
-/** @import { Column } from "../elements.js" */
+/** @import { Column, Content } from "../elements.js" */
 /** @import { Series } from "../metrics.js" */
 /** @import { Recorder } from "../recorder.js" */
 /** @import { Pause } from "../types.js" */
 import { badge, create, detail, heading, notice, panel, soft, table } from "../elements.js";
 import { amount, count, duration, plural } from "../format.js";
 import { quantile, sum } from "../metrics.js";
+import { pauseButton } from "../pauses.js";
 import { CLIENT_TIME } from "../recorder.js";
 import { update } from "../update.js";
 
@@ -26,6 +29,7 @@ const INTERNAL_KINDS = [
 
 /**
  * @typedef {object} Row
+ * @property {string} kind
  * @property {string} name
  * @property {boolean} isPaused
  * @property {Series[]} totals The counters since the start of each node.
@@ -40,12 +44,16 @@ const INTERNAL_KINDS = [
  */
 export function openFunctions(main, cluster, recorder) {
   const problem = create("div");
+  const output = create("div", { "aria-live": "polite" });
+  /** @param {Row} row */
+  const actions = (row) => pauseButton(cluster, row, output);
   const period = soft();
   const commands = panel();
   const queries = panel();
   const internal = create("div");
   const clients = panel();
-  main.append(problem, heading("Commands", period), commands, heading("Queries"), queries, internal);
+  main.classList.add("cards");
+  main.append(problem, output, heading("Commands", period), commands, heading("Queries"), queries, internal);
   main.append(heading("Time of each client", soft("(module) is timers, hooks and background work")), clients);
   main.append(create("p", {}, soft("Times are those in the module. Totals begin when a node starts.")));
   return async () => {
@@ -58,11 +66,11 @@ export function openFunctions(main, cluster, recorder) {
       seconds > 0 ? `rates and times of the last ${duration(Math.round(seconds))}` : "measuring",
     );
     const pauses = cluster.newest?.paused ?? [];
-    update(commands, functionTable(rowsOf("command", totals, recent, pauses), seconds));
-    update(queries, functionTable(rowsOf("query", totals, recent, pauses), seconds));
+    update(commands, functionTable(rowsOf("command", totals, recent, pauses), seconds, actions));
+    update(queries, functionTable(rowsOf("query", totals, recent, pauses), seconds, actions));
     const sections = INTERNAL_KINDS.map(({ kind, title }) => {
       const rows = rowsOf(kind, totals, recent, pauses);
-      return rows.length > 0 && [heading(title), panel(functionTable(rows, seconds))];
+      return rows.length > 0 && [heading(title), panel(functionTable(rows, seconds, actions))];
     });
     update(internal, ...sections);
     update(clients, clientTable(totals, recent, seconds));
@@ -81,11 +89,11 @@ function rowsOf(kind, totals, recent, pauses) {
   const rows = new Map();
   // A paused timer that has never run has no counters, but needs a row.
   for (const { name } of pauses.filter((pause) => pause.kind === kind)) {
-    rows.set(name, { name, isPaused: true, totals: [], recent: [] });
+    rows.set(name, { kind, name, isPaused: true, totals: [], recent: [] });
   }
   for (const series of totals.filter(({ labels }) => labels.kind === kind)) {
     const name = series.labels.function;
-    if (!rows.has(name)) rows.set(name, { name, isPaused: false, totals: [], recent: [] });
+    if (!rows.has(name)) rows.set(name, { kind, name, isPaused: false, totals: [], recent: [] });
     rows.get(name)?.totals.push(series);
   }
   for (const series of recent.filter(({ labels }) => labels.kind === kind)) {
@@ -137,8 +145,9 @@ function rateColumn({ title, noun, outcome }, seconds) {
 /**
  * @param {Row[]} rows
  * @param {number} seconds
+ * @param {(row: Row) => Content} actions
  */
-function functionTable(rows, seconds) {
+function functionTable(rows, seconds, actions) {
   /** @param {Row} row */
   const spentMs = ({ recent }) => 1000 * (sum(recent, `${TIME}_sum`) ?? 0);
 
@@ -167,6 +176,7 @@ function functionTable(rows, seconds) {
       value: (row) => milliseconds(calls(row.recent) > 0 ? spentMs(row) / seconds : null),
       style: "number",
     },
+    { title: "", value: actions, style: "actions" },
   ];
   return table(columns, rows, "None is known.", ({ name }) => name);
 }

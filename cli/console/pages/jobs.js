@@ -6,7 +6,7 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
 /** @import { Catalog, Collection, Job, JobCounts, JobState, Status } from "../types.js" */
-import { button, needsLeader } from "../actions.js";
+import { button, changeButton } from "../actions.js";
 import { getFromNode } from "../api.js";
 import { askForCorrection } from "../correction.js";
 import {
@@ -39,6 +39,21 @@ const STATES = [
 ];
 const UNKNOWN_QUEUES =
   "The module does not describe its collections, so its jobs are unknown. Run `quorate module update-sdk`.";
+/** The dialogs for the two corrections of a failed job. `job` is a text such as "job 12 of mails". */
+const CORRECTIONS = {
+  retry: {
+    action: "Try again",
+    title: (/** @type {string} */ job) => `Try ${job} again?`,
+    effect: "The job gets one more attempt, with the same idempotency key.",
+    result: "gets another attempt",
+  },
+  delete: {
+    action: "Discard",
+    title: (/** @type {string} */ job) => `Discard ${job}?`,
+    effect: "The job is deleted with its payload. No function of the module runs.",
+    result: "was discarded",
+  },
+};
 
 /**
  * @param {HTMLElement} main
@@ -46,13 +61,13 @@ const UNKNOWN_QUEUES =
  */
 export function openJobs(main, cluster) {
   const page = new JobsPage(main, cluster);
-  return readOnce(cluster, () => page.reload());
+  return readOnce(main, cluster, () => page.reload());
 }
 
 class JobsPage {
   #cluster;
   #source = new SourceView();
-  /** Shows errors, and the result of the last "Try again". */
+  /** Shows errors, and the result of the last change. */
   #output = create("div", { "aria-live": "polite" });
   #overview = create("section", { class: "panel", "aria-label": "Queues" });
   #list = create("section", { "aria-label": "Jobs" });
@@ -71,7 +86,7 @@ class JobsPage {
    */
   constructor(main, cluster) {
     this.#cluster = cluster;
-    this.#timers = new TimerLists(cluster);
+    this.#timers = new TimerLists(cluster, this.#output);
     const refresh = () => {
       this.#output.replaceChildren();
       return this.reload();
@@ -150,6 +165,7 @@ class JobsPage {
         spacer,
         create("div", { class: "tabs" }, tabs),
       ),
+      state === "failed" ? restrictionView(queue) : "",
       this.#pager.element,
     );
     const empty = STATES.find(({ name }) => name === state)?.empty ?? "";
@@ -223,40 +239,54 @@ class JobsPage {
     }
     if (state === "pausing") columns.push({ title: "Next attempt", value: due });
     if (state === "failed" && queue.editable) {
+      /** @type {(keyof typeof CORRECTIONS)[]} */
+      const kinds = queue.retryable === false ? ["delete"] : ["retry", "delete"];
       /** @param {Job} job */
       const value = (job) =>
-        needsLeader(
-          this.#cluster,
-          button("Try again", this.#output, () => this.#retry(queue, job)),
-        );
+        kinds.map((kind) => {
+          const correct = () => this.#correct(queue, job, kind);
+          return changeButton(this.#cluster, CORRECTIONS[kind].action, this.#output, correct);
+        });
       columns.push({ title: "", value, style: "actions" });
     }
     return columns;
   }
 
   /**
-   * Gives a failed job one more attempt, after the user has confirmed it in a dialog.
+   * Tries a failed job again or discards it, after the user has confirmed that in a dialog.
    * @param {Queue} queue
    * @param {Job} job
+   * @param {keyof typeof CORRECTIONS} kind
    */
-  async #retry(queue, job) {
+  async #correct(queue, job, kind) {
     this.#output.replaceChildren();
-    const effect = "The job gets one more attempt, with the same idempotency key.";
-    const warning = "A module with a function for failed jobs refuses this, unless it allows retries.";
+    const { action, title, effect, result } = CORRECTIONS[kind];
     const corrected = await askForCorrection(this.#cluster, {
-      title: `Try job ${job.id} of ${queue.name} again?`,
-      action: "Try again",
+      title: title(`job ${job.id} of ${queue.name}`),
+      action,
+      isDestructive: kind === "delete",
       content: [
         facts({ Payload: payloadView(job.payload), Error: errorView(job.error) }),
-        create("p", {}, `${effect} ${warning}`),
+        create("p", {}, effect),
       ],
-      read: () => ({ collection: queue.name, key: job.id, action: "retry" }),
+      read: () => ({ collection: queue.name, key: job.id, action: kind }),
     });
     if (corrected === null) return;
-    const result = `Job ${job.id} of ${queue.name} gets another attempt, as of log entry ${count(corrected.index)}.`;
-    this.#output.replaceChildren(notice("good", result));
-    await this.reload();
+    const text = `Job ${job.id} of ${queue.name} ${result}, as of log entry ${count(corrected.index)}.`;
+    this.#output.replaceChildren(notice("good", text));
   }
+}
+
+/**
+ * Says why the failed jobs of a queue lack a button.
+ * @param {Queue} queue
+ */
+function restrictionView({ editable, retryable = true }) {
+  if (editable && retryable) return "";
+  const text = editable
+    ? "The module does not let these jobs be tried again, because it may have made up for their failure."
+    : "The module does not let operators try these jobs again, or discard them.";
+  return create("p", { class: "soft" }, text);
 }
 
 /** @param {Queue} queue */

@@ -2,7 +2,7 @@
 // and the background work of tables.
 
 /** @import { ModuleOverview, TableActivity } from "../types.js" */
-import { notice, short } from "../elements.js";
+import { create, notice, short } from "../elements.js";
 import { count } from "../format.js";
 
 /** @type {Record<string, string>} The words for each stage of a check. */
@@ -23,21 +23,28 @@ export function canAbortMigration({ migration, active }) {
   return Boolean(migration) && migration?.hash !== active;
 }
 
-/** @param {ModuleOverview} overview */
-export function progressNotices(overview) {
+/**
+ * @param {ModuleOverview} overview
+ * @param {HTMLElement} abortButton Appears in the notice of a migration.
+ */
+export function progressNotices(overview, abortButton) {
   const { migration, check, background = [] } = overview;
   const notices = [];
-  if (migration && canAbortMigration(overview)) notices.push(migrationNotice(migration));
+  if (migration && canAbortMigration(overview)) notices.push(migrationNotice(migration, abortButton));
   if (check) notices.push(checkNotice(check));
   return [...notices, ...background.flatMap(tableNotices)];
 }
 
-/** @param {NonNullable<ModuleOverview["migration"]>} migration */
-function migrationNotice({ hash, undoing, step, steps }) {
+/**
+ * @param {NonNullable<ModuleOverview["migration"]>} migration
+ * @param {HTMLElement} abortButton
+ */
+function migrationNotice({ hash, undoing, step, steps }, abortButton) {
   // The number of steps is only an estimate.
   const total = steps === undefined ? "" : ` of about ${Math.max(steps, step)}`;
   const progress = `${undoing ? "is being undone" : "runs"}, at step ${step}${total}`;
-  return notice("warning", "The migration to ", short(hash), ` ${progress}. Commands wait.`);
+  const buttons = !undoing && create("div", { class: "buttons" }, abortButton);
+  return notice("warning", "The migration to ", short(hash), ` ${progress}. Commands wait.`, buttons);
 }
 
 /** @param {NonNullable<ModuleOverview["check"]>} check */

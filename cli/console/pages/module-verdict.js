@@ -2,7 +2,8 @@
 
 /** @import { DataCheck, ModuleCheck, Objection } from "../types.js" */
 import { ask, showDialog } from "../actions.js";
-import { create, facts, list, notice, prose } from "../elements.js";
+import { create, facts, list, notice } from "../elements.js";
+import { objectionsNotice } from "../objections.js";
 
 /**
  * @typedef {object} Question
@@ -29,28 +30,8 @@ export async function askToReplace({ title, action, modules, data }, check, obje
   const remarks = [droppedData(check.data), changesForClients(check, objections), warnings(check)];
   if (!isRefused) return ask(title, action, summary, ...remarks);
 
-  const goOn = create("button", { value: "yes", disabled: true }, `${action} anyway`);
-  const boxes = objections.map(() => create("input", { type: "checkbox" }));
-  const choices = create(
-    "div",
-    {
-      class: "objections",
-      onchange: () => goOn.toggleAttribute("disabled", !boxes.every((box) => box.checked)),
-    },
-    objections.map(({ name, text, remedy }, at) =>
-      create(
-        "label",
-        {},
-        boxes[at],
-        create("span", {}, create("code", {}, name), ": ", prose(`${text} (${remedy})`)),
-      ),
-    ),
-  );
-  const refusal = notice(
-    "bad",
-    create("strong", {}, "The leader refuses this, unless you accept each objection"),
-    choices,
-  );
+  const goOn = create("button", { value: "yes" }, `${action} anyway`);
+  const refusal = objectionsNotice(objections, goOn);
   const cancel = create("button", { class: "main", autofocus: true }, "Cancel");
   const buttons = create("form", { method: "dialog", class: "buttons" }, cancel, goOn);
   return (await showDialog(title, {}, refusal, summary, ...remarks, buttons)) === "yes";

@@ -6,8 +6,9 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
 /** @import { Activation, ModuleCheck, ModuleName, ModuleOverview, Objection } from "../types.js" */
-import { ask, button, requireLeader } from "../actions.js";
+import { changeButton } from "../actions.js";
 import {
+  getCurrent,
   getFromNode,
   hasCode,
   isVerdict,
@@ -20,6 +21,7 @@ import {
 import { badge, create, heading, notice, panel, prose, short, table } from "../elements.js";
 import { count, dateAndTime, moduleName } from "../format.js";
 import { Intention } from "../intention.js";
+import { askAndChangeSetting, notInEffectNotice } from "../settings.js";
 import { update } from "../update.js";
 import { dryRunView } from "./dry-run.js";
 import { canAbortMigration, progressNotices } from "./module-progress.js";
@@ -39,6 +41,14 @@ const getOverview = (node) => getFromNode(node, "/v1/modules");
  * @param {string | null} hash
  */
 const lastActivation = ({ history }, hash) => history.findLast((activation) => activation.hash === hash);
+
+/**
+ * Returns true while the leader checks the data for a module, or migrates to it.
+ * @param {ModuleOverview} overview
+ * @param {string} hash
+ */
+const isUnderWay = ({ check, migration }, hash) =>
+  check?.hash === hash || (migration?.hash === hash && !migration.undoing);
 
 /**
  * The steps of a dry run, a deployment and a rollback. They show their progress and their result in `output`.
@@ -81,18 +91,34 @@ class Deployment {
     const overview = await getOverview(LEADER);
     if (!this.output.isConnected) return;
     const active = lastActivation(overview, overview.active);
-    if (canAbortMigration(overview) && active) {
-      // The old module is still the active one. Activating it again aborts the migration.
-      const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
-      if (!agrees) return this.#showStatus("Nothing was changed.");
-      return this.#activate(active, { expected: overview.active });
-    }
+    if (canAbortMigration(overview)) return this.abortMigration(overview);
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
     if (!target && active?.rollback) {
       throw new Error("the last deployment is rolled back already; choose a module in the history");
     }
     await this.#replace(overview, module, "Roll back");
+  }
+
+  /** @param {ModuleOverview} overview Has the running migration. */
+  async abortMigration(overview) {
+    const active = lastActivation(overview, overview.active);
+    if (!active || !overview.migration) return;
+    const aborted = overview.migration.hash;
+    const change = {
+      title: `Abort the migration, and keep ${moduleName(active)}`,
+      action: "Abort the migration",
+      effect: "All its steps are undone, and then commands go on.",
+      // The old module is still the active one. Activating it again aborts the migration.
+      send: () => this.#postWhenCompiled(active.hash, "activate", { expected: active.hash }, () => {}),
+      isInEffect: async () => {
+        /** @type {ModuleOverview} */
+        const current = await getCurrent("/v1/modules");
+        return current.active === active.hash && !isUnderWay(current, aborted);
+      },
+      result: `The migration was aborted. ${moduleName(active)} stays active.`,
+    };
+    await askAndChangeSetting(change, this.output);
   }
 
   /**
@@ -102,7 +128,8 @@ class Deployment {
    * @param {"Deploy" | "Roll back"} action
    */
   async #replace(overview, module, action) {
-    if (module.hash === overview.active && !canAbortMigration(overview)) {
+    if (module.hash === overview.active) {
+      if (canAbortMigration(overview)) return this.abortMigration(overview);
       return this.#showStatus(`${moduleName(module)} is active already.`);
     }
     this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
@@ -138,20 +165,31 @@ class Deployment {
   /**
    * @param {ModuleName} module
    * @param {object} options Has `expected`, and the objections that the user has accepted.
-   * @param {(error: unknown) => Promise<Content>} [onRefused]
+   * @param {(error: unknown) => Promise<Content>} onRefused
    */
   #activate(module, options, onRefused) {
-    /** @type {Intention<{ index: string, outcome: string }>} */
+    let wasSent = false;
+    /** @type {Intention<{ index: string } | undefined>} Has no answer if the activation is not in effect. */
     const intention = new Intention({
       title: `Activate ${moduleName(module)}`,
-      send: (_key, showProgress) => {
+      send: async (_key, showProgress) => {
+        if (wasSent) {
+          // A repeat must not bring back a module that somebody has replaced or stopped since, as in settings.js.
+          /** @type {ModuleOverview} */
+          const current = await getCurrent("/v1/modules");
+          const isActive = current.active === module.hash;
+          if (!isActive && !isUnderWay(current, module.hash)) return undefined;
+          // Nor must it abort the migration to a later module.
+          if (isActive && canAbortMigration(current)) return lastActivation(current, module.hash);
+        }
+        wasSent = true;
         showProgress(`The nodes activate ${moduleName(module)}.`);
         return this.#postWhenCompiled(module.hash, "activate", options, showProgress);
       },
-      onDone: ({ index, outcome }) => {
-        const preface = outcome === "migration-aborted" && "The migration was aborted. ";
-        return notice("good", preface, `${moduleName(module)} is active, as of log entry ${count(index)}.`);
-      },
+      onDone: (activated) =>
+        activated
+          ? notice("good", `${moduleName(module)} is active, as of log entry ${count(activated.index)}.`)
+          : notInEffectNotice(),
       onRefused,
     });
     return intention.run(this.output);
@@ -159,7 +197,7 @@ class Deployment {
 
   /**
    * Sends a check or an activation. Repeats it while nodes are compiling the module, for at most `COMPILE_MS`, and
-   * while the leader is still checking the data.
+   * while the leader is still checking or migrating the data.
    * @param {string} hash
    * @param {"check" | "activate"} action
    * @param {object} options
@@ -174,9 +212,9 @@ class Deployment {
         // The leader waits up to a second for the nodes to compile, so this loop needs no pause of its own.
         return await postToNode(LEADER, `/v1/modules/${hash}/${action}`, { ...options, "wait-ms": 1000 });
       } catch (error) {
-        // The check of large data takes longer than a request may, which leaves the outcome unknown. The next request
-        // waits for the same check.
-        if (hasCode(error, "outcome-unknown") && (await this.#isBeingChecked(hash))) {
+        // The check or migration of large data takes longer than a request may, which leaves the outcome unknown. The
+        // next request waits for the same work.
+        if (hasCode(error, "outcome-unknown") && (await this.#isStillUnderWay(hash))) {
           unconfirmed = error;
           continue;
         }
@@ -191,9 +229,9 @@ class Deployment {
   }
 
   /** @param {string} hash */
-  async #isBeingChecked(hash) {
+  async #isStillUnderWay(hash) {
     const overview = await getOverview(LEADER).catch(() => null);
-    return overview?.check?.hash === hash;
+    return overview !== null && isUnderWay(overview, hash);
   }
 }
 
@@ -278,17 +316,18 @@ export function openModules(main, cluster) {
   const output = create("div", { "aria-live": "polite" });
   const deployment = new Deployment(cluster, output);
   const file = create("input", { type: "file", accept: ".wasm", onchange: () => output.replaceChildren() });
+  /** @type {(title: string, work: () => Promise<unknown>, style?: string) => HTMLElement} */
+  const offer = (title, work, style) => changeButton(cluster, title, output, work, { class: style });
   const controls = create(
     "div",
     { class: "buttons padded" },
     create("label", { class: "grow" }, "Module ", file),
-    button("Dry run", output, async () => deployment.dryRun(await readChosen(file))),
-    button("Deploy", output, async () => deployment.deploy(await readChosen(file)), { class: "main" }),
-    button("Roll back", output, () => deployment.rollBack()),
+    offer("Dry run", async () => deployment.dryRun(await readChosen(file))),
+    offer("Deploy", async () => deployment.deploy(await readChosen(file)), "main"),
+    offer("Roll back", () => deployment.rollBack()),
   );
   main.append(heading("Change the module"), panel(controls), output, overviewArea);
   return async () => {
-    requireLeader(cluster, controls.querySelectorAll("button"));
     const overview = await getOverview(cluster.readerId());
     const { history, refused } = overview;
     /** @type {(activation: Activation) => Content} */
@@ -296,15 +335,14 @@ export function openModules(main, cluster) {
       if (activation === history.at(-1)) return badge("good", "active");
       const isCodeStored = activation.kept;
       const canReturn = isCodeStored && activation.hash !== overview.active && !canAbortMigration(overview);
-      return (
-        canReturn && cluster.leader && button("Return to it", output, () => deployment.rollBack(activation))
-      );
+      return canReturn && offer("Return to it", () => deployment.rollBack(activation));
     };
     const activations = historyTable(history, actionCell);
     const failures = failuresTable(refused);
+    const abortButton = offer("Abort …", () => deployment.abortMigration(overview));
     update(
       overviewArea,
-      progressNotices(overview),
+      progressNotices(overview, abortButton),
       heading("History"),
       panel(activations),
       refused.length > 0 && [heading("Failed activations"), panel(failures)],

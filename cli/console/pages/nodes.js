@@ -2,11 +2,11 @@
 
 /** @import { Cluster, ClusterNode } from "../cluster.js" */
 /** @import { Recorder } from "../recorder.js" */
-import { ask, button } from "../actions.js";
-import { LEADER, postToNode } from "../api.js";
-import { badge, create, detail, notice, prose, soft, table } from "../elements.js";
+import { changeButton } from "../actions.js";
+import { getCurrent, getFromNode, LEADER, postToNode } from "../api.js";
+import { badge, create, detail, prose, soft, table } from "../elements.js";
 import { bytes, count, duration, timeOfDay } from "../format.js";
-import { Intention } from "../intention.js";
+import { askAndChangeSetting } from "../settings.js";
 
 /**
  * @param {Cluster} cluster
@@ -87,36 +87,34 @@ function actions(cluster, { id, status, state }, output) {
   // Nodes of different clusters can have the same id. A request could then reach the wrong one.
   const isUnique = cluster.nodes.filter((node) => node.id === id).length === 1;
   if (!status || !cluster.leader || !isUnique) return null;
-  /** @param {{ title: string, action: string, effect: string, send: () => Promise<unknown>, result: string }} change */
-  const askAndRun = async ({ title, action, effect, send, result }) => {
-    output.replaceChildren();
-    if (!(await ask(`${title}?`, action, create("p", {}, effect)))) return;
-    await new Intention({ title, send, onDone: () => notice("good", result) }).run(output);
+  /** @type {(title: string, change: Parameters<typeof askAndChangeSetting>[0]) => HTMLElement} */
+  const offer = (title, change) =>
+    changeButton(cluster, title, output, () => askAndChangeSetting(change, output));
+  const isDrained = async () => (await getFromNode(id, "/v1/status")).drained === true;
+  const lead = {
+    title: `Make node ${id} the leader`,
+    action: "Move the leader",
+    effect: "Clients wait for a moment, and then continue with the new leader.",
+    send: () => postToNode(LEADER, `/v1/members/${id}/lead`),
+    isInEffect: async () => (await getCurrent("/v1/status")).leader === id,
+    result: `The leadership has moved to node ${id}.`,
   };
-  const lead = () =>
-    askAndRun({
-      title: `Make node ${id} the leader`,
-      action: "Move the leader",
-      effect: "Clients wait for a moment, and then continue with the new leader.",
-      send: () => postToNode(LEADER, `/v1/members/${id}/lead`),
-      result: `The leadership has moved to node ${id}.`,
-    });
-  const drain = () =>
-    askAndRun({
-      title: `Drain node ${id}`,
-      action: "Drain",
-      effect: "It still votes and stores data, but leads only while no other node can.",
-      send: () => postToNode(id, "/v1/drain", { drained: true }),
-      result: `Node ${id} was drained.`,
-    });
-  const endDrain = () =>
-    askAndRun({
-      title: `End the drain of node ${id}`,
-      action: "End the drain",
-      effect: "It can lead again.",
-      send: () => postToNode(id, "/v1/drain", { drained: false }),
-      result: `The drain of node ${id} has ended.`,
-    });
-  if (status.drained) return button("End drain", output, endDrain);
-  return [state === "follower" && button("Lead", output, lead), button("Drain", output, drain)];
+  const drain = {
+    title: `Drain node ${id}`,
+    action: "Drain",
+    effect: "It still votes and stores data, but leads only while no other node can.",
+    send: () => postToNode(id, "/v1/drain", { drained: true }),
+    isInEffect: isDrained,
+    result: `Node ${id} was drained.`,
+  };
+  const endDrain = {
+    title: `End the drain of node ${id}`,
+    action: "End the drain",
+    effect: "It can lead again.",
+    send: () => postToNode(id, "/v1/drain", { drained: false }),
+    isInEffect: async () => !(await isDrained()),
+    result: `The drain of node ${id} has ended.`,
+  };
+  if (status.drained) return offer("End drain", endDrain);
+  return [state === "follower" && offer("Lead", lead), offer("Drain", drain)];
 }

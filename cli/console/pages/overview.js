@@ -3,10 +3,10 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
 /** @import { ClusterEvent, Recorder } from "../recorder.js" */
-/** @import { Pause } from "../types.js" */
 import { chart } from "../chart.js";
 import { create, detail, heading, list, notice, panel, short, soft, table } from "../elements.js";
 import { count, dateAndTime } from "../format.js";
+import { pauseButton } from "../pauses.js";
 import { update } from "../update.js";
 import { nodeTable } from "./nodes.js";
 
@@ -30,6 +30,7 @@ export function openOverview(main, cluster, recorder) {
   const figures = create("div", { class: "panel figures" });
   const charts = create("div", { class: "charts" });
   const pauses = create("div");
+  const pauseOutput = create("div", { "aria-live": "polite" });
   const nodes = panel();
   const events = panel();
   // Shows the results of the buttons in the table of nodes.
@@ -37,6 +38,7 @@ export function openOverview(main, cluster, recorder) {
   const backup = create("div");
   main.append(
     figures,
+    pauseOutput,
     pauses,
     heading("Nodes"),
     output,
@@ -64,7 +66,7 @@ export function openOverview(main, cluster, recorder) {
     );
   return async () => {
     update(figures, mainFigures(cluster));
-    update(pauses, pausesView(cluster));
+    update(pauses, pausesView(cluster, pauseOutput));
     update(nodes, nodeTable(cluster, recorder, output));
     update(backup, backupView(cluster));
     update(events, eventTable(recorder.events));
@@ -95,26 +97,26 @@ function mainFigures({ report, nodes, leader, newest }) {
   ];
 }
 
-/** @param {Cluster} cluster */
-function pausesView({ newest, cli }) {
-  if (!newest?.paused?.length) return null;
-  const remedy = soft(create("code", {}, `${cli} module resume NAME`), " ends a pause");
-  return [heading("Paused functions", remedy), panel(pauseTable(newest.paused))];
-}
-
-/** @param {Pause[]} pauses */
-const pauseTable = (pauses) =>
-  table(
+/**
+ * @param {Cluster} cluster
+ * @param {Element} output For the result of "Resume".
+ */
+function pausesView(cluster, output) {
+  const pauses = (cluster.newest?.paused ?? []).map((pause) => ({ ...pause, isPaused: true }));
+  const view = table(
     [
       { title: "Name", value: ({ name }) => create("code", {}, name), style: "wide" },
       { title: "Kind", value: ({ kind }) => kind },
       { title: "Paused by", value: ({ by }) => by ?? "–" },
       { title: "Since", value: ({ since }) => dateAndTime(since) },
+      { title: "", value: (pause) => pauseButton(cluster, pause, output), style: "actions" },
     ],
     pauses,
     "",
     ({ kind, name }) => `${kind} ${name}`,
   );
+  return pauses.length > 0 && [heading("Paused functions"), panel(view)];
+}
 
 /** @param {Cluster} cluster */
 function backupView({ report }) {

@@ -2,7 +2,7 @@
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Session } from "../types.js" */
-import { ask, button, showError } from "../actions.js";
+import { ask, changeButton, showError } from "../actions.js";
 import { getFromNode, hasCode, LEADER, postToNode } from "../api.js";
 import {
   badge,
@@ -89,6 +89,8 @@ export function openSessions(main, cluster) {
     // The refresh reports a list that cannot be read. An error here would hide the result.
     await load().catch(() => {});
   };
+  /** @param {Session} session */
+  const closeButton = (session) => changeButton(cluster, "Close", output, () => close(session));
   /** @param {Session[]} sessions */
   const view = (sessions) =>
     table(
@@ -99,7 +101,7 @@ export function openSessions(main, cluster) {
         { title: "Created", value: created },
         { title: "Commands", value: commands, style: "number" },
         { title: "Open requests", value: (session) => count(session["pending-requests"]), style: "number" },
-        { title: "", value: (session) => button("Close", output, () => close(session)), style: "actions" },
+        { title: "", value: closeButton, style: "actions" },
       ],
       sessions,
       field.value.trim() ? "No session matches." : "No client has a session.",

@@ -10,11 +10,14 @@
 import { badge, create, detail, heading, soft, table } from "../elements.js";
 import { dateAndTime, duration, exactDuration } from "../format.js";
 import { Pager } from "../pager.js";
+import { pauseButton } from "../pauses.js";
 import { readData } from "../stored.js";
 
 /** @typedef {Timer & { isPaused: boolean }} ListedTimer */
 
 const PAGE_TIMERS = "20";
+/** The other kinds are hooks and the library's own work. */
+const PAUSABLE_KINDS = ["timer", "schedule", "job"];
 const UNKNOWN_ERROR = "This node has not logged the error. The next attempt will.";
 
 /**
@@ -107,10 +110,19 @@ export class TimerLists {
   /** Stays empty until the first `reload`. */
   element = create("div");
   #cluster;
+  /** @type {Column<ListedTimer>} */
+  #actions;
 
-  /** @param {Cluster} cluster */
-  constructor(cluster) {
+  /**
+   * @param {Cluster} cluster
+   * @param {Element} output For the results of "Pause" and "Resume".
+   */
+  constructor(cluster, output) {
     this.#cluster = cluster;
+    /** @param {ListedTimer} timer */
+    const value = (timer) =>
+      PAUSABLE_KINDS.includes(timer.kind) && pauseButton(cluster, { ...timer, kind: "timer" }, output);
+    this.#actions = { title: "", value, style: "actions" };
   }
 
   /**
@@ -128,7 +140,7 @@ export class TimerLists {
         read: (after) => this.#read(show, after),
         view: (timers) => {
           const listed = timers.map((timer) => ({ ...timer, isPaused: paused.has(timer.name) }));
-          return table(columns, listed, empty);
+          return table([...columns, this.#actions], listed, empty);
         },
       });
     });

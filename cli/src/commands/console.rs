@@ -19,12 +19,14 @@ use tokio::net::TcpListener;
 
 use self::proxy::ClusterProxy;
 use self::server::ConsoleServer;
+use crate::cluster_choice::ListedCluster;
 use crate::commands::backup::location::ArchiveArgs;
 use crate::commands::backup::row_history::RowHistories;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
 use crate::online::online_as_server;
 use crate::options::GlobalArgs;
+use crate::services::Services;
 use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
 
@@ -56,7 +58,7 @@ async fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
     if let Err(error) = &partitions[0].cluster {
         return Err(error.clone());
     }
-    Ok(partitions.into_iter().map(ClusterProxy::listed).collect())
+    proxies(partitions, options)
 }
 
 /// Returns all clusters in the services file. The chosen ones come first, because the page opens with the first one.
@@ -70,7 +72,12 @@ async fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
         // `false` sorts first.
         clusters.sort_by_key(|listed| !is_chosen(&listed.place));
     }
-    Ok(clusters.into_iter().map(ClusterProxy::listed).collect())
+    proxies(clusters, options)
+}
+
+fn proxies(clusters: Vec<ListedCluster>, options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
+    let file = Services::read(options)?.path;
+    Ok(clusters.into_iter().map(|listed| ClusterProxy::listed(listed, &file)).collect())
 }
 
 async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {

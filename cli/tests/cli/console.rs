@@ -61,6 +61,14 @@ fn command_runs_once_for_each_idempotency_key_and_never_without_one() {
 }
 
 #[test]
+fn suggested_commands_name_the_cluster() {
+    let dev = start_with(Command::new(QUORATE), 1, &["--module", "counter"]);
+    let status = Console::start(&dev, &[]).get("/status");
+    let words = shlex::split(status["cli"].as_str().unwrap()).unwrap();
+    assert_eq!(words, ["quorate", "--endpoints", dev.endpoint.as_str()]);
+}
+
+#[test]
 fn cli_and_console_reach_any_majority_through_the_first_endpoint() {
     let mut dev = start_with(Command::new(QUORATE), 3, &["--module", "counter"]);
     let earlier_console = Console::start(&dev, &[]);

@@ -45,8 +45,10 @@ struct Details {
     /// Set if a split has moved the row of a call. It is the hash of the row's *owner*, the partition key to which the
     /// row belongs, and so says which partition has the row now.
     owner_hash: Option<u32>,
-    /// The objections to a deployment that nobody has accepted.
+    /// The objections to a deployment or correction that nobody has accepted.
     objections: Vec<Objection>,
+    /// The text that finds the lines of a failed call in the module's log.
+    log_search: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +69,7 @@ impl CliError {
             messages: vec![message],
             owner_hash: None,
             objections: Vec::new(),
+            log_search: None,
         }))
     }
 
@@ -83,6 +86,7 @@ impl CliError {
             messages: Vec::new(),
             owner_hash: None,
             objections: Vec::new(),
+            log_search: None,
         }))
     }
 
@@ -120,10 +124,12 @@ impl CliError {
     /// Adds a line to the hint, with the search for the log lines of a failed call. The ids of commands repeat in each
     /// session, so they need `session`.
     pub(crate) fn in_request(mut self, session: Option<SessionId>, request: u64) -> Self {
-        let text = match session {
-            Some(session) => format!("\"session={session} request={request}\""),
+        let search = match session {
+            Some(session) => format!("session={session} request={request}"),
             None => format!("request={request}"),
         };
+        let text = if session.is_some() { format!("\"{search}\"") } else { search.clone() };
+        self.0.log_search = Some(search);
         if let Some(message) = self.0.messages.last_mut() {
             let advice = message.hint.take().map(|hint| hint + "\n").unwrap_or_default();
             message.hint = Some(format!("{advice}details: quorate module logs --search {text}"));
@@ -171,6 +177,11 @@ impl CliError {
 
     pub fn objections(&self) -> &[Objection] {
         &self.0.objections
+    }
+
+    /// Returns the text that finds the lines of a failed call in the module's log.
+    pub fn log_search(&self) -> Option<&str> {
+        self.0.log_search.as_deref()
     }
 
     pub fn kind(&self) -> ErrorKind {

@@ -62,7 +62,8 @@ async function readRows(page) {
 
   await page.getByRole("combobox", { name: "Condition" }).selectOption("is between");
   await page.getByRole("searchbox", { name: "Last value" }).fill("12");
-  await search("10");
+  // Spaces around a key do not count.
+  await search(" 10 ");
   await seeKeys("10", "11", "12");
   await page.getByRole("combobox", { name: "Order" }).selectOption("descending");
   await seeKeys("12", "11", "10");
@@ -194,7 +195,6 @@ async function setAndDeleteRows(page) {
   await press("Close", named("notes door"));
   await press("Ask again");
   await see("It was applied at log entry");
-  await press("Refresh");
   await row("is shut").waitFor();
 
   await press(MARKUP);
@@ -211,6 +211,20 @@ async function setAndDeleteRows(page) {
   await press("Close");
 }
 
+/** A string key that looks like a number is found by the title of its row, which has quotes. */
+async function findQuotedKey(page) {
+  const { press, see, named, search, seeKeys } = dataHelpers(page);
+  await press("Add a row");
+  await page.getByLabel("Key", { exact: true }).fill(" 42 ");
+  await page.getByLabel("JSON").fill('"a number"');
+  await press("Add");
+  await see("notes 42 was added");
+  await search('"42"');
+  await seeKeys("42");
+  await press("42");
+  await press("Close", named('notes "42"'));
+}
+
 /** An operator replaces a single value, which has no key. */
 async function editItem(page) {
   const { press, row, openCollection } = dataHelpers(page);
@@ -220,6 +234,42 @@ async function editItem(page) {
   await page.getByLabel("JSON").fill('"Hello"');
   await press("Save");
   await row("Hello").waitFor();
+  await press("Close");
+}
+
+/** A correction breaks invariants only after the operator has accepted each of them for this very input. */
+async function breakInvariants(page) {
+  const { press, row, see, doubleClick, loseAnswer, named } = dataHelpers(page);
+  const form = named("Replace greeting");
+  const goOn = form.getByRole("button", { name: "Save anyway" });
+  const accepted = [];
+  const tickNextObjection = async () => {
+    const box = form.getByRole("checkbox", { checked: false });
+    await box.waitFor();
+    assert.ok(await goOn.isDisabled());
+    accepted.push(await form.locator(".objections code").first().textContent());
+    await box.click();
+  };
+  await press("Open", row("Hello"));
+  await press("Edit");
+  await form.getByRole("textbox").fill('"Hello!"');
+  await press("Save", form);
+  await tickNextObjection();
+  await picture(page, "invariant");
+
+  // The consent does not cover the new input, which breaks both invariants.
+  await form.getByRole("textbox").fill('"Hello, hello, hello, hello!"');
+  await goOn.click();
+  await tickNextObjection();
+  await goOn.click();
+  await tickNextObjection();
+  assert.deepEqual(accepted.slice(1).sort(), ["invariant greeting-is-calm", "invariant greeting-is-short"]);
+  await loseAnswer("**/correction");
+  await goOn.click();
+  await see("The outcome is unknown");
+  await doubleClick("Save", form);
+  await see("greeting was changed");
+  await row("hello, hello!").waitFor();
   await press("Close");
 }
 
@@ -240,7 +290,7 @@ async function openReadOnlyCollection(page) {
   await see('There is no collection "nothing".');
 }
 
-/** The page "Jobs" shows what waits, what runs and what has failed, and tries a failed job again. */
+/** The page "Jobs" shows what waits, what runs and what has failed, and has the buttons to act on it. */
 async function useJobs(page) {
   const { open, press, row, see, doubleClick, loseAnswer, dialog } = helpers(page);
   const rowIn = (name) => page.getByRole("region", { name, exact: true }).getByRole("row");
@@ -266,6 +316,14 @@ async function useJobs(page) {
     await row(new RegExp(`^${name}.*pausednot before the pause ends`)).waitFor();
   }
 
+  await press("Resume", row(/^new-year/));
+  await press("Resume", dialog);
+  await row(/^new-year.*waiting/).waitFor();
+  const alarm = rowIn("Failing timers and schedules").filter({ hasText: "alarms" });
+  await press("Pause", alarm);
+  await press("Pause", dialog);
+  await alarm.filter({ hasText: /not before the pause ends.*Resume$/ }).waitFor();
+
   await row(/^invoices.*no worker/).waitFor();
   await press("Waiting in invoices: 1");
   await rowIn("Jobs").filter({ hasText: '{"visit":1}' }).waitFor();
@@ -275,7 +333,7 @@ async function useJobs(page) {
 
   await press("Failed");
   const failed = rowIn("Jobs").filter({ hasText: MARKUP });
-  // The cells are the error `exit code 1`, the number of attempts (1), and the button.
+  // The cells are the error `exit code 1`, the number of attempts (1), and the buttons.
   await failed.filter({ hasText: /exit code 11Try again/ }).waitFor();
   await picture(page, "jobs");
   await press("Try again", failed);
@@ -286,11 +344,39 @@ async function useJobs(page) {
   await see("of reminders gets another attempt");
   // The second attempt fails with the same error, so the number of attempts becomes 2.
   await refreshUntil(failed.filter({ hasText: /exit code 12Try again/ }));
+
+  // The module would refuse another attempt at a refund. The list learns of an answer that comes after the dialog.
+  await refreshUntil(page.getByRole("button", { name: "Failed in refunds: 1" }));
+  await press("Failed in refunds: 1");
+  const refund = rowIn("Jobs").filter({ hasText: "visit 7" });
+  await refund.filter({ hasText: /exit code 11Discard$/ }).waitFor();
+  await see("The module does not let these jobs be tried again");
+  await press("Discard", refund);
+  await loseAnswer("**/correction");
+  await doubleClick("Discard", dialog);
+  await see("The outcome is unknown");
+  await press("Cancel", dialog);
+  await press("Ask again");
+  await see("It was applied at log entry");
+  await see("No job has failed.");
 }
 
-/** A viewer gets an explanation instead of the data. Each change is refused, which leaves no outcome unknown. */
+/** The error of a trapped call has the exception. A TypeScript module has no backtrace of numbered functions. */
+async function findCauseOfTrap(page) {
+  const { open, press, row } = helpers(page);
+  await open("Call");
+  await page.getByRole("radio", { name: "Command" }).check();
+  await page.getByLabel("command", { exact: true }).selectOption("crash");
+  await press("Send");
+  await page.getByRole("alert").filter({ hasText: "the lights are out" }).waitFor();
+  await open("Show this call on the page Logs");
+  await row("the lights are out").first().waitFor();
+  assert.equal(await row(/function \d+|cannot ring/).count(), 0);
+}
+
+/** A viewer gets an explanation instead of the data. The buttons that change the cluster are disabled. */
 async function useAsViewer(page) {
-  const { open, press, see, node, dialog } = helpers(page);
+  const { open, press, see } = helpers(page);
   await page.goto(setting.otherAddress);
   for (const name of ["Data", "Jobs"]) {
     await open(name);
@@ -299,10 +385,18 @@ async function useAsViewer(page) {
     assert.deepEqual(await page.locator("main button").allTextContents(), ["Refresh"]);
   }
   const alert = (text) => page.getByRole("alert").filter({ hasText: text }).waitFor();
-  await open("Cluster");
-  await press("Drain", node(1));
-  await press("Drain", dialog);
-  await alert("viewer may look, but not change anything");
+  await page.getByRole("banner").getByText("read-only").waitFor();
+  for (const [name, action] of [
+    ["Cluster", "Drain"],
+    ["Functions", "Pause"],
+    ["Modules", "Deploy"],
+    ["Sessions", "Close"],
+    ["Limits", "Change"],
+  ]) {
+    await open(name);
+    await page.getByRole("button", { name: action, exact: true }).first().waitFor();
+    assert.equal(await page.locator("main button:enabled").count(), 0, name);
+  }
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByLabel("command", { exact: true }).selectOption("fill");
@@ -322,9 +416,12 @@ async function application(page) {
   await patchRow(page);
   await readHistory(page);
   await setAndDeleteRows(page);
+  await findQuotedKey(page);
   await editItem(page);
+  await breakInvariants(page);
   await openReadOnlyCollection(page);
   await useJobs(page);
+  await findCauseOfTrap(page);
   await useAsViewer(page);
 }
 

@@ -14,6 +14,7 @@ const os = require("node:os");
 const path = require("node:path");
 const { chromium } = require("playwright-core");
 const { application } = require("./application.js");
+const incidents = require("./incidents.js");
 const intentions = require("./intentions.js");
 const surroundings = require("./surroundings.js");
 const { MARKUP, UNTIL_COMPILED, confirmations, helpers, onCluster, picture, setting } = require("./steps.js");
@@ -87,7 +88,7 @@ async function useCall(page) {
   assert.equal(new Set(lefts).size, 1);
   await page.getByRole("textbox", { name: /^limit / }).fill("5");
   await page.keyboard.press("Enter");
-  await see("quorate query '{\"range\":{\"limit\":5}}'");
+  await see(" query '{\"range\":{\"limit\":5}}'");
   const range = { entries: [{ key: "a", value: MARKUP }], more: false };
   assert.equal(await page.locator("pre").first().textContent(), JSON.stringify({ range }, null, 2));
   await picture(page, "call");
@@ -151,10 +152,10 @@ async function useFunctions(page) {
   await row(/^set.*111 calls/).waitFor();
   // This command fails, because its key is too long.
   await fetch(`http://${http}/v1/call/set`, jsonPost({ key: "long".repeat(100), value: "" }));
-  await row(/^set.*112 calls.*1 error.*\d ms.*\d ms.*\d ms$/).locator(".badge.warning").waitFor();
+  await row(/^set.*112 calls.*1 error.*\d ms.*\d ms.*\d msPause$/).locator(".badge.warning").waitFor();
   await row(/^range.*1 call/).waitFor();
   // A function that nobody has called has only zeros, and dashes for its times.
-  await row(/^unwatch0+–+$/).waitFor();
+  await row(/^unwatch0+–+Pause$/).waitFor();
   // Each call was counted under the name of its function.
   assert.equal(await row("(other)").count(), 0);
   // In a cluster without identities, clients have no names.
@@ -313,9 +314,12 @@ async function useLogs(page) {
   await page.getByRole("textbox", { name: /^number / }).fill("1");
   await page.getByRole("textbox", { name: /^action / }).fill('{"add":1}');
   await press("Send");
-  await page.getByRole("alert").filter({ hasText: "trap" }).waitFor();
+  await page.getByRole("alert").filter({ hasText: /trap.*add with overflow/s }).waitFor();
+  await picture(page, "trap");
 
-  await open("Logs");
+  await open("Show this call on the page Logs");
+  await page.getByRole("heading", { name: "Log of the module" }).waitFor();
+  assert.match(await page.getByRole("searchbox").inputValue(), /request=\d+$/);
   // The row has the time, the log entry, the three nodes, the message, and its place in the source.
   const panic = row(/^\d{4}-\d\d-\d\d [\d:.]+\d:\d+1, 2, 3.*add with overflowat .*lib\.rs:\d+/);
   await panic.waitFor();
@@ -461,7 +465,8 @@ async function services(page) {
     await page.getByLabel("query", { exact: true }).selectOption("get");
     await page.getByRole("textbox", { name: /^key / }).fill("a");
     await press("Send");
-    await see(`quorate --service ${service} query`);
+    // Only `orders` has an identity.
+    await see(new RegExp(`^quorate --services /\\S+ --service ${service}( --identity /\\S+)? query`));
     assert.equal(await menu.inputValue(), service);
     return page.locator("pre").first().textContent();
   };
@@ -510,7 +515,7 @@ function collectProblems(page) {
   return problems;
 }
 
-const SCENARIOS = { pages, application, clients, incident, contact, services, ...intentions, ...surroundings };
+const SCENARIOS = { pages, application, clients, incident, contact, services, ...incidents, ...intentions, ...surroundings };
 
 (async () => {
   const candidates = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));

@@ -27,6 +27,8 @@ const greeting = item("greeting", t.string());
 
 /** The test's worker fails each of these jobs, except that it never ends one with the payload `slow`. */
 export const reminders = jobs("reminders", t.string(), { attempts: 1 });
+/** These jobs fail too. They have `onFailed`, so operators may not try them again. */
+export const refunds = jobs("refunds", t.string(), { attempts: 1, onFailed() {} });
 /** These jobs have no worker. */
 export const invoices = jobs("invoices", t.object({ visit: t.uint() }));
 
@@ -57,6 +59,7 @@ const fill = command({
     greeting.set(cx, "Welcome");
     reminders.submit(cx, markup);
     reminders.submit(cx, "slow");
+    refunds.submit(cx, "visit 7");
     invoices.submit(cx, { visit: 1 });
     followUps.set(cx, markup, cx.time + 24 * HOUR);
     alarms.set(cx, markup, cx.time);
@@ -71,4 +74,20 @@ const reassign = command({
   },
 });
 
-export default defineModule({ commands: { fill, reassign } });
+const crash = command({
+  handler(): void {
+    throw new Error("the lights are out");
+  },
+});
+
+export default defineModule({
+  commands: { fill, reassign, crash },
+  invariants: {
+    greetingIsShort(cx) {
+      if ((greeting.get(cx) ?? "").length > 20) throw new Error("the greeting is too long");
+    },
+    greetingIsCalm(cx) {
+      if (greeting.get(cx)?.includes("!")) throw new Error("the greeting shouts");
+    },
+  },
+});

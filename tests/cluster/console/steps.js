@@ -15,8 +15,8 @@ const UNTIL_COMPILED = { timeout: 300_000 };
 const DOUBLE_CLICK_MS = 200;
 
 /**
- * Asks console.rs to act on the cluster, and waits until it has. The words are `quorate` and its arguments, or `kill`,
- * `restart`, `pause` or `resume` and the id of a node.
+ * Asks console.rs to act on the cluster, and waits until it has. The words are `quorate` or `quorate-fails` and the
+ * arguments of the CLI, or `kill`, `restart`, `pause` or `resume` and the id of a node.
  */
 function onCluster(...words) {
   console.log(JSON.stringify(words));
@@ -38,9 +38,10 @@ function helpers(page) {
       await page.mouse.down({ clickCount: 2 });
       await page.mouse.up({ clickCount: 2 });
     },
-    // Lets the next matching request succeed, and then breaks its connection.
+    // Lets the next matching POST request succeed, and then breaks its connection.
     async loseAnswer(url) {
       const lose = async (route) => {
+        if (route.request().method() !== "POST") return route.fallback();
         const response = await route.fetch({ timeout: UNTIL_COMPILED.timeout });
         if (!response.ok()) return route.fulfill({ response });
         await route.abort();

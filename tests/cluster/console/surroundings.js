@@ -71,14 +71,14 @@ async function partitions(page) {
   assert.equal(await page.getByText("The outcome is unknown").count(), 0);
   await prepareDeposit("carol");
   await doubleClick("Send");
-  await see("quorate --service bank --partition 2 call");
+  await see("services.toml --service bank --partition 2 call");
   await open("Data");
   await row(/^carol5$/).waitFor();
   assert.equal(await row("alice").count(), 0);
 
   await menu.selectOption("bank 1 of 2");
   await press("Ask again");
-  await see("quorate --service bank --partition 1 call");
+  await see("services.toml --service bank --partition 1 call");
   await press("Refresh");
   await row(/^alice5$/).waitFor();
 

@@ -9,10 +9,11 @@
 //! | `/nodes/leader/PATH` | the same, from whichever node leads |
 
 use std::cell::RefCell;
+use std::path::{Path, absolute};
 
 use bytes::Bytes;
-use hyper::Method;
 use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
 use quorate_admin_api::{ApiError, CorrectionAction, CorrectionRequest};
 use quorate_layout::place::Place;
 use quorate_operator::corrections::MadeCorrection;
@@ -21,8 +22,8 @@ use quorate_operator::{
     CallKind, CallOptions, Cluster, IdempotencyKey, Partitions, RequestError, UserPayload,
 };
 use quorate_protocol::v2::Member;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use tokio::time::{Duration, Instant};
 
 use super::answer::{Answer, JSON};
@@ -38,6 +39,8 @@ const STATUS_TIME_MAX: Duration = Duration::from_secs(3);
 pub(super) struct ClusterProxy {
     /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no services file.
     place: Option<Place>,
+    /// The start of the commands that the page suggests. See [`command_line`].
+    command_line: String,
     /// Remembers the members between requests, so that the cluster stays reachable if the named nodes fail. It is an
     /// error if the identity for this cluster cannot be read. All its requests then fail with this error.
     watch: Result<ClusterWatch>,
@@ -46,13 +49,32 @@ pub(super) struct ClusterProxy {
 }
 
 impl ClusterProxy {
-    pub(super) fn listed(listed: ListedCluster) -> Self {
-        let watch = listed.cluster.map(ClusterWatch::new);
-        Self { place: Some(listed.place), watch, members: RefCell::default() }
+    pub(super) fn listed(listed: ListedCluster, services_file: &Path) -> Self {
+        let ListedCluster { place, cluster, .. } = listed;
+        let mut flags =
+            vec![("--services", full_path(services_file)), ("--service", place.service.clone())];
+        if place.count > 1 {
+            flags.push(("--partition", place.partition.to_string()));
+        }
+        Self {
+            place: Some(place),
+            command_line: command_line(flags, cluster.as_ref().ok()),
+            watch: cluster.map(ClusterWatch::new),
+            members: RefCell::default(),
+        }
     }
 
     pub(super) fn unlisted(cluster: Cluster) -> Self {
-        Self { place: None, watch: Ok(ClusterWatch::new(cluster)), members: RefCell::default() }
+        let flag = match cluster.tunnel() {
+            Some(address) => ("--via", address.to_owned()),
+            None => ("--endpoints", cluster.endpoints().join(",")),
+        };
+        Self {
+            place: None,
+            command_line: command_line(vec![flag], Some(&cluster)),
+            watch: Ok(ClusterWatch::new(cluster)),
+            members: RefCell::default(),
+        }
     }
 
     /// Returns the name in the menu. It is empty for a cluster that is in no services file.
@@ -124,9 +146,9 @@ impl ClusterProxy {
         let report = watch.health(deadline).await?;
         self.members.replace(report.addresses());
         let mut status = json!(report);
+        status["cli"] = json!(self.command_line);
         if let Some(place) = &self.place {
             status["service"] = place.label().into();
-            status["service-flags"] = flags_for(place).into();
             status["partitions"] = json!(place.count);
         }
         Ok(Answer::json(&status))
@@ -193,15 +215,33 @@ async fn call(
     let json: Box<RawValue> = serde_json::from_slice(body)
         .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
     let discovery = cluster.discover(deadline).await?;
-    let reply = discovery.call(kind, UserPayload::Json(json), options, deadline).await?;
-    Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
+    match discovery.call(kind, UserPayload::Json(json), options, deadline).await {
+        Ok(reply) => {
+            let index = reply.index.to_string();
+            Ok(Answer::json(&json!({ "index": index, "answer": reply.payload.text() })))
+        }
+        Err(error) => {
+            // The page looks up the cause in the module's log.
+            let mut answer: Value = error.json().parse().expect("an error is valid JSON");
+            answer["error"]["log-search"] = json!(error.log_search());
+            Ok(Answer::error(StatusCode::BAD_GATEWAY, answer.to_string()))
+        }
+    }
 }
 
-/// Returns the flags with which the CLI chooses this cluster. The page shows them in the commands that it suggests.
-fn flags_for(place: &Place) -> String {
-    let mut flags = format!("--service {}", place.service);
-    if place.count > 1 {
-        flags += &format!(" --partition {}", place.partition);
+/// Returns `quorate` with the `flags` that choose a cluster, and with the identity for it. The user may paste this into
+/// any shell, so it relies on no default, environment variable or working directory.
+fn command_line(mut flags: Vec<(&str, String)>, cluster: Option<&Cluster>) -> String {
+    if let Some(identity) = cluster.and_then(Cluster::identity) {
+        flags.push(("--identity", full_path(identity.directory())));
     }
-    flags
+    let mut line = "quorate".to_owned();
+    for (flag, value) in flags {
+        line += &format!(" {flag} {}", shlex::try_quote(&value).unwrap_or_default());
+    }
+    line
+}
+
+fn full_path(path: &Path) -> String {
+    absolute(path).as_deref().unwrap_or(path).display().to_string()
 }
