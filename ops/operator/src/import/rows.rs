@@ -2,7 +2,7 @@
 //!
 //! The types of the command say how to read each value (`value_type.rs`, `values.rs`). A value that could mean two things,
 //! or that would lose digits, is refused. An option then says what it means (`notation.rs`). The error has all problems of
-//! the file, with their options (`report.rs`).
+//! the file, with their options (`report.rs`, `fix.rs`).
 //!
 //! The delimiter does not tell which program wrote a file, but other cells often do. So a first pass, the *survey*,
 //! gathers their [`Evidence`], and all later passes read the file with it.
@@ -12,6 +12,7 @@ mod columns;
 mod csv;
 mod escaping;
 mod field_path;
+mod fix;
 mod notation;
 mod nulls;
 mod numbers;

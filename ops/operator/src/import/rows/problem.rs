@@ -38,9 +38,9 @@ pub(super) enum Problem {
     OnlyWords(&'static str),
     #[error("is not one of {0:?}")]
     NoChoice(Vec<String>),
-    /// Holds the word of the file, and the word for it. `true|false` leaves the choice to the user.
-    #[error("may mean {1}")]
-    OtherWord(String, String),
+    /// Holds the word of the file, and the words that it may stand for.
+    #[error("may mean {}", .1.join("|"))]
+    OtherWord(String, Vec<String>),
     #[error("is not from {min} to {max}")]
     OutOfRange { min: i128, max: i128 },
     #[error("may have a separator of thousands or a decimal mark (see `--decimal-mark`)")]

@@ -3,8 +3,6 @@
 //! A problem can hide another: `$1.250` shows its doubtful point only once the sign is dropped. So the file is read in
 //! rounds, each with the options that the earlier ones have found, until no option helps any more.
 //!
-//! If a value has two meanings and the file favours none, the command line has a *choice* such as `dmy|mdy`, or a
-//! placeholder in capitals. The import refuses both, so that nobody runs a guess. The later rounds try one meaning.
 //! The options that leave out data follow a `#`, so that a shell ignores them until the user removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,19 +11,13 @@ use std::mem::discriminant;
 use quorate_schema::Schema;
 
 use super::field_path::FieldPath;
+use super::fix::{Fix, Format, words};
 use super::nulls::is_null_of_database;
 use super::problem::{Finding, Problem, shorten};
-use super::{
-    Backslashes, ByteNotation, ColumnChoice, EmptyRows, Evidence, Quotes, RowOptions, Rows, Zone,
-    argument_of,
-};
+use super::{Backslashes, Evidence, Quotes, RowOptions, Rows, argument_of};
 use crate::CliError;
 use crate::import::input::Input;
 
-/// Stands for the title of a column that only the user can find.
-pub(super) const TITLE: &str = "TITLE";
-/// Stands for the field of a column that has no title, or a misleading one.
-pub(super) const FIELD: &str = "FIELD";
 pub(super) const UNCHECKED: &str = "the cells of a field without a column are not checked yet, and may need a format, as in \
     `--format 'price=drop:$'`: null:WORD, drop:UNIT, point or comma, dmy or mdy, years-from:YEAR";
 const ROUNDS_MAX: usize = 16;
@@ -127,15 +119,17 @@ pub(in crate::import) fn report(
     options: RowOptions,
 ) -> CliError {
     let own_choices = options.columns.len();
-    let mut report = Report { options, ..Report::default() };
-    report.lines.extend(input.check_encoding().err().map(|error| error.message()));
+    let mut report = Report { options, lines: Vec::new() };
+    if let Err(error) = input.check_encoding() {
+        report.add_unsettled(error.message());
+    }
     report.settle_encoding(&mut input, schema);
     let mut rounds = 1..ROUNDS_MAX;
     loop {
         let rows = match Rows::new(&input, schema, report.options.clone()) {
             Ok(rows) => rows,
             Err(error) if report.lines.is_empty() => return error,
-            Err(error) => return CliError::input(report.lines.join("\n")).and(error),
+            Err(error) => return CliError::input(report.text()).and(error),
         };
         let mut groups = Groups::default();
         let end = groups.gather(&rows, &input);
@@ -148,27 +142,31 @@ pub(in crate::import) fn report(
         if rounds.next().is_some() && report.settle_earliest(&groups, &rows, &input) {
             continue;
         }
-        for line in groups.iter().map(|group| describe(group, &rows, &input)) {
-            if !report.lines.iter().any(|settled| settled.starts_with(&line)) {
-                report.lines.push(line);
+        for text in groups.iter().map(|group| describe(group, &rows, &input)) {
+            if !report.lines.iter().any(|line| line.problem.starts_with(&text)) {
+                report.add_unsettled(text);
             }
         }
-        let unchecked = end.err().map(|error| error.message() + "; later lines are not checked");
-        report.lines.extend(unchecked);
+        if let Err(error) = end {
+            report.add_unsettled(error.message() + "; later lines are not checked");
+        }
         return report.finish(&groups);
     }
 }
 
-#[derive(Default)]
 struct Report {
-    /// The user's options, and the additions so far. The command line lacks the `losses`.
+    /// The user's options, with the fixes so far.
     options: RowOptions,
-    /// A sentence for each problem.
-    lines: Vec<String>,
-    /// The options that settle problems, as words of a shell.
-    additions: Vec<String>,
-    /// The additions that leave out data.
-    losses: Vec<String>,
+    lines: Vec<Line>,
+}
+
+struct Line {
+    /// A sentence.
+    problem: String,
+    /// Empty if no option settles the problem.
+    fixes: Vec<Fix>,
+    /// True if the fixes leave out data.
+    is_loss: bool,
 }
 
 impl Report {
@@ -185,7 +183,6 @@ impl Report {
             let start = str::from_utf8(&line).map_or_else(|error| error.valid_up_to(), str::len);
             let sample = encoding_rs::WINDOWS_1252.decode(&line[start.saturating_sub(20)..]).0;
             input.encoding = Some(encoding_rs::WINDOWS_1252);
-            self.options.encoding = input.encoding;
             let text = format!(
                 "{} is not UTF-8. If {:?} looks wrong, name a different encoding, such as windows-1250 or shift_jis",
                 input.name,
@@ -193,100 +190,127 @@ impl Report {
             );
             // Western languages have few such letters in a row.
             let is_western = line.split(u8::is_ascii).all(|letters| letters.len() < 4);
-            let name = if is_western { "windows-1252" } else { "NAME" };
-            self.add(&text, format!("--encoding {name}"), false);
+            self.add(text, vec![Fix::Encoding { is_western }], false);
         }
     }
 
     /// Settles the problems of the earliest [`stage`] that has any to settle. Returns false if there are none.
     fn settle_earliest(&mut self, groups: &Groups, rows: &Rows, input: &Input) -> bool {
-        let count = self.additions.len();
+        let count = self.lines.len();
         let stages: BTreeSet<_> = groups.iter().map(|group| stage(&group.first.problem)).collect();
         stages.into_iter().any(|current| {
             for group in groups.iter().filter(|group| stage(&group.first.problem) == current) {
                 let variants = groups.variants(&group.first).count();
-                let words = match &group.first.problem {
+                let problem = &group.first.problem;
+                let fixes = match problem {
                     Problem::MissingField(name) => self.settle_field(name, rows),
-                    _ => settle(group, variants, &rows.evidence, &mut self.options),
+                    _ => settle(group, variants, &rows.evidence, &self.options),
                 };
-                if let Some(words) = words {
-                    // The choice of a title must follow the option that leaves its column out.
-                    let is_last = matches!(group.first.problem, Problem::MissingField(_))
-                        && !self.has_open_column();
-                    let is_loss =
-                        group.first.problem.costs_data() || (is_last && !self.losses.is_empty());
-                    self.add(&describe(group, rows, input), words, is_loss);
-                }
+                // The choice of a title must follow the option that leaves its column out.
+                let is_last =
+                    matches!(problem, Problem::MissingField(_)) && !self.has_open_column();
+                let has_loss = self.lines.iter().any(|line| line.is_loss);
+                let is_loss = problem.costs_data() || (is_last && has_loss);
+                self.add(describe(group, rows, input), fixes, is_loss);
             }
-            self.additions.len() > count
+            self.lines.len() > count
         })
     }
 
     /// A column that is left out may belong to the field. Its cells are not read, so the type must say what they need.
-    fn settle_field(&mut self, name: &str, rows: &Rows) -> Option<String> {
-        self.options.columns.iter().find(|choice| choice.field.is_none())?;
-        let title = title_option(name);
-        let is_offered = self.has_open_column() || self.has(&title);
-        let mut words = if is_offered { Vec::new() } else { vec![title] };
-        let fields = rows.argument.fields()?;
+    fn settle_field(&self, name: &str, rows: &Rows) -> Vec<Fix> {
+        let omits_column = self.options.columns.iter().any(|choice| choice.field.is_none());
+        let Some(fields) = rows.argument.fields().filter(|_| omits_column) else {
+            return Vec::new();
+        };
+        let title = Fix::Title(name.to_owned());
+        let is_offered = self.has_open_column() || self.fixes().any(|fix| *fix == title);
+        let mut fixes = if is_offered { Vec::new() } else { vec![title] };
         if FieldPath::find(fields, name).is_some_and(|path| path.field(fields).ty.needs_offset()) {
-            words.extend(offset_option(&mut self.options));
+            fixes.push(Fix::UtcOffset);
         }
-        if words.is_empty() { None } else { Some(words.join(" ")) }
+        fixes
+    }
+
+    fn fixes(&self) -> impl Iterator<Item = &Fix> {
+        self.lines.iter().flat_map(|line| &line.fixes)
     }
 
     fn has_open_column(&self) -> bool {
-        self.has(&format!("={FIELD}'"))
+        self.fixes().any(|fix| matches!(fix, Fix::OpenColumn(_)))
     }
 
-    fn has(&self, text: &str) -> bool {
-        self.additions.iter().any(|words| words.contains(text))
-    }
-
-    fn add(&mut self, text: &str, words: String, is_loss: bool) {
-        if self.additions.contains(&words) {
+    /// Adds a problem and applies its fixes, unless they change nothing.
+    fn add(&mut self, problem: String, mut fixes: Vec<Fix>, is_loss: bool) {
+        fixes.retain(|fix| !fix.is_taken(&self.options));
+        if fixes.is_empty() || self.lines.iter().any(|line| line.fixes == fixes) {
             return;
         }
-        self.lines.push(format!("{text}: `{words}`"));
-        if is_loss {
-            self.losses.push(words.clone());
-        } else {
-            self.options.command_line += &format!(" {words}");
+        fixes.iter().for_each(|fix| fix.apply(&mut self.options));
+        self.lines.push(Line { problem, fixes, is_loss });
+    }
+
+    fn add_unsettled(&mut self, problem: String) {
+        self.lines.push(Line { problem, fixes: Vec::new(), is_loss: false });
+    }
+
+    fn text(&self) -> String {
+        let text = |Line { problem, fixes, .. }: &Line| {
+            if fixes.is_empty() {
+                problem.clone()
+            } else {
+                format!("{problem}: `{}`", words(fixes))
+            }
+        };
+        self.lines.iter().map(text).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Returns the user's command line with all fixes.
+    fn command_line(&self) -> String {
+        let mut command_line = self.options.command_line.clone();
+        for (separator, is_loss) in [(" ", false), (" # ", true)] {
+            let lines = self.lines.iter().filter(|line| line.is_loss == is_loss);
+            let words = words(lines.flat_map(|line| &line.fixes));
+            if !words.is_empty() {
+                command_line.extend([separator, words.as_str()]);
+            }
         }
-        self.additions.push(words);
+        command_line
     }
 
     /// `unsettled` are the problems that no option has ended.
-    fn finish(mut self, unsettled: &Groups) -> CliError {
+    fn finish(self, unsettled: &Groups) -> CliError {
         let mut hint = "nothing was sent".to_owned();
-        if !self.additions.is_empty() {
+        if self.fixes().next().is_some() {
             hint += "; check these options";
-            if self.has("|") {
+            if self.fixes().any(Fix::has_choice) {
                 hint += ", and choose at each `|`";
             }
-            if ["OFFSET", TITLE, FIELD, "NAME"].iter().any(|word| self.has(word)) {
+            if self.fixes().any(Fix::has_placeholder) {
                 hint += ". Fill in the words in capitals";
             }
             if self.has_open_column() {
                 hint += ". Without a FIELD, `#N=` leaves its column out";
             }
-            if !self.losses.is_empty() {
+            if self.lines.iter().any(|line| line.is_loss) {
                 hint += ". Those after the lone `#` leave out data, so remove it only if you accept that";
-                self.options.command_line += &format!(" # {}", self.losses.join(" "));
             }
-            hint += &format!(":\n{}", self.options.command_line);
+            hint += &format!(":\n{}", self.command_line());
         }
+        let asks_for_column =
+            self.fixes().any(|fix| matches!(fix, Fix::Title(_) | Fix::OpenColumn(_)));
         let lacks_column = |group: &Group| matches!(group.first.problem, Problem::MissingField(_));
-        if (self.has(TITLE) || self.has_open_column()) && unsettled.iter().any(lacks_column) {
+        if asks_for_column && unsettled.iter().any(lacks_column) {
             hint += &format!("\n{UNCHECKED}");
         }
-        if self.lines.len() > self.additions.len() {
+        if self.lines.iter().any(|line| line.fixes.is_empty()) {
             hint += "\nwhere no option is named, correct the file or the type of the field, or add a `--format`";
         }
         if let Some(numbers) = unsettled.damaged_rows() {
-            hint += &format!("\nto leave those rows out, add `{}`", skipping(&numbers));
+            let skip = Fix::SkipLines(numbers.into_iter().collect());
+            hint += &format!("\nto leave those rows out, add `{skip}`");
         }
-        CliError::input(self.lines.join("\n")).hint(hint)
+        CliError::input(self.text()).hint(hint)
     }
 }
 
@@ -314,49 +338,38 @@ fn stage(problem: &Problem) -> u8 {
     }
 }
 
-/// Adds the option that settles a problem, and returns its words. The field has this number of its `variants`.
+/// Returns the options that settle a problem, if any do. The field has this number of its `variants`.
 fn settle(
     group: &Group,
     variants: usize,
     Evidence { notations, has_row_like_header, .. }: &Evidence,
-    options: &mut RowOptions,
-) -> Option<String> {
+    options: &RowOptions,
+) -> Vec<Fix> {
     use Problem::*;
     let Finding { field, column, problem, .. } = &group.first;
     let own = &notations[*field];
-    // The next round tries the first format, and the command line has the second.
-    let mut try_format = |tried: &str, shown: &str| {
-        options.formats.push(format!("{}={tried}", own.path));
-        option("--format", &format!("{}={shown}", own.path))
-    };
-    let mut format = |format: &str| try_format(format, format);
-    Some(match problem {
+    let format = |format| Fix::Format { path: own.path.clone(), format };
+    let certain = |text: &str| format(Format::Certain(text.to_owned()));
+    let fix = match problem {
         // Beside rows that fit the header, a longer row more likely has shifted cells.
         Length(count, width) if count > width && !has_row_like_header => {
             let keys =
                 (width + 1..=*count.min(&(width + COLUMNS_MAX))).map(|number| format!("#{number}"));
-            let keys: Vec<_> = keys.filter(|key| options.choice_for(key).is_none()).collect();
-            keys.iter()
-                .map(|key| open_column(options, key))
-                .reduce(|all, next| all + " " + &next)?
+            let keys = keys.filter(|key| options.choice_for(key).is_none());
+            return keys.map(Fix::OpenColumn).collect();
         }
-        _ if variants > VARIANTS_MAX && !problem.is_about_columns() => return None,
-        Unit(unit) if variants == 1 => format(&format!("drop:{unit}")),
-        Parentheses => [format("replace:(:-"), format("drop:)")].join(" "),
-        TooPrecise => format("round"),
-        ShortYear => format("years-from:1970"),
-        Pattern(name) | TimeUnit(name) => format(name),
+        _ if variants > VARIANTS_MAX && !problem.is_about_columns() => return Vec::new(),
+        Unit(unit) if variants == 1 => certain(&format!("drop:{unit}")),
+        Parentheses => return vec![certain("replace:(:-"), certain("drop:)")],
+        TooPrecise => certain("round"),
+        ShortYear => certain("years-from:1970"),
+        Pattern(name) | TimeUnit(name) => certain(name),
         UnnamedNull(word) if column.is_none() || !is_null_of_database(word) => {
-            format(&format!("null:{word}"))
+            certain(&format!("null:{word}"))
         }
-        AmbiguousNull(word) => try_format(&format!("null:{word}"), &format!("null|text:{word}")),
-        Abbreviation(name) => {
-            try_format(&format!("replace:{name}:Z"), &format!("replace:{name}:OFFSET"))
-        }
-        OtherWord(old, new) => {
-            let first = new.split('|').next()?;
-            try_format(&format!("replace:{old}:{first}"), &format!("replace:{old}:{new}"))
-        }
+        AmbiguousNull(word) => format(Format::NullOrText(word.clone())),
+        Abbreviation(name) => format(Format::Offset(name.clone())),
+        OtherWord(old, new) => format(Format::Replace { old: old.clone(), new: new.clone() }),
         AmbiguousNumber | UnnamedThousands | AmbiguousDate => {
             // The other columns narrow the choice, unless they contradict each other.
             let mut names = own.choices(problem);
@@ -365,87 +378,35 @@ fn settle(
             if names.iter().any(fits_all) {
                 names.retain(fits_all);
             }
-            try_format(names.first()?, &names.join("|"))
+            if names.is_empty() {
+                return Vec::new();
+            }
+            format(Format::Notation(names))
         }
-        UnnamedNull(word) => push(&mut options.nulls, word.clone(), "--null", word),
-        AmbiguousEmpty => push(&mut options.nulls, String::new(), "--null", ""),
-        NoOffset => offset_option(options)?,
-        AmbiguousBytes => set(&mut options.bytes, ByteNotation::Hex, "--bytes", "hex|base64")?,
-        BareHex => set(&mut options.bytes, ByteNotation::Hex, "--bytes", "hex")?,
-        EmptyRow => set(&mut options.empty_rows, EmptyRows::Skip, "--empty-rows", "skip|import")?,
-        AmbiguousBackslash | LoneCr => {
-            set(&mut options.backslashes, Backslashes::Escape, "--backslashes", "escape|text")?
+        UnnamedNull(word) => Fix::Null(word.clone()),
+        AmbiguousEmpty => Fix::Null(String::new()),
+        NoOffset => Fix::UtcOffset,
+        AmbiguousBytes => Fix::Bytes { is_hex: false },
+        BareHex => Fix::Bytes { is_hex: true },
+        EmptyRow => Fix::EmptyRows,
+        AmbiguousBackslash | LoneCr => Fix::Backslashes(None),
+        AmbiguousQuotes | AmbiguousCr | LoneNul => Fix::Quotes(None),
+        StrayQuote => Fix::Quotes(Some(Quotes::Text)),
+        EscapedQuote if options.backslashes.is_none() => {
+            let escapes = Fix::Backslashes(Some(Backslashes::Escape));
+            return vec![escapes, Fix::Quotes(Some(Quotes::Enclose))];
         }
-        AmbiguousQuotes | AmbiguousCr | LoneNul => {
-            set(&mut options.quotes, Quotes::Enclose, "--quotes", "enclose|text")?
+        Exponent => Fix::AllowExponents,
+        ShortRow => Fix::FillShortRows,
+        UnnamedColumn(key) => Fix::OpenColumn(key.clone()),
+        OnlyWords(_) => {
+            return Vec::from_iter(
+                column.map(|column| Fix::OpenColumn(format!("#{}", column + 1))),
+            );
         }
-        StrayQuote => set(&mut options.quotes, Quotes::Text, "--quotes", "text")?,
-        EscapedQuote => {
-            let escapes =
-                set(&mut options.backslashes, Backslashes::Escape, "--backslashes", "escape")?;
-            let quotes = set(&mut options.quotes, Quotes::Enclose, " --quotes", "enclose");
-            escapes + &quotes.unwrap_or_default()
-        }
-        Exponent => switch_on(&mut options.allows_exponents, "--allow-exponents"),
-        ShortRow => switch_on(&mut options.fills_short_rows, "--fill-short-rows"),
-        UnnamedColumn(key) => open_column(options, key),
-        OnlyWords(_) => open_column(options, &format!("#{}", (*column)? + 1)),
-        UnknownColumn { key, similar } => choose_column(options, key, similar.as_deref()),
-        NoRow(_) => {
-            options.skipped_lines.extend(&group.numbers);
-            skipping(&group.numbers)
-        }
-        _ => return None,
-    })
-}
-
-/// Returns `None` if the option is set already, because a command line can have it only once.
-fn set<T>(setting: &mut Option<T>, tried: T, name: &str, shown: &str) -> Option<String> {
-    if setting.is_some() {
-        return None;
-    }
-    *setting = Some(tried);
-    Some(option(name, shown))
-}
-
-fn push<T>(settings: &mut Vec<T>, value: T, name: &str, shown: &str) -> String {
-    settings.push(value);
-    option(name, shown)
-}
-
-fn switch_on(setting: &mut bool, name: &str) -> String {
-    *setting = true;
-    name.to_owned()
-}
-
-fn choose_column(options: &mut RowOptions, key: &str, field: Option<&str>) -> String {
-    let choice = ColumnChoice { column: key.to_owned(), field: field.map(str::to_owned) };
-    push(&mut options.columns, choice, "--column", &format!("{key}={}", field.unwrap_or_default()))
-}
-
-/// Asks for the field of a column. The later rounds leave the column out.
-fn open_column(options: &mut RowOptions, key: &str) -> String {
-    choose_column(options, key, None);
-    option("--column", &format!("{key}={FIELD}"))
-}
-
-pub(super) fn offset_option(options: &mut RowOptions) -> Option<String> {
-    set(&mut options.zone, Zone::UTC, "--utc-offset", "OFFSET")
-}
-
-pub(super) fn title_option(field: &str) -> String {
-    option("--column", &format!("{TITLE}={field}"))
-}
-
-fn skipping<'a>(numbers: impl IntoIterator<Item = &'a usize>) -> String {
-    let numbers: Vec<_> = numbers.into_iter().map(ToString::to_string).collect();
-    format!("--skip-lines {}", numbers.join(","))
-}
-
-/// Quotes the value for a shell. A tab is spelled out, because a terminal would turn it into spaces.
-pub(super) fn option(name: &str, value: &str) -> String {
-    if !value.is_empty() && value.chars().all(|char| char.is_ascii_alphanumeric()) {
-        return format!("{name} {value}");
-    }
-    format!("{name} '{}'", value.replace('\'', r"'\''").replace('\t', r"'$'\t''"))
+        UnknownColumn { key, similar } => Fix::Column { key: key.clone(), field: similar.clone() },
+        NoRow(_) => Fix::SkipLines(group.numbers.clone()),
+        _ => return Vec::new(),
+    };
+    vec![fix]
 }

@@ -440,3 +440,10 @@ fn wrong_file_is_refused_with_its_line() {
         assert!(error.starts_with(cause), "{error}");
     }
 }
+
+#[test]
+fn title_is_not_taken_for_a_choice_or_placeholder() {
+    let error = read(&people(), "id,fullName,NAME|OFFSET\n1,a,b\n").unwrap_err();
+    assert!(error.contains("--column 'NAME|OFFSET='"), "{error}");
+    assert!(!error.contains("choose at") && !error.contains("in capitals"), "{error}");
+}

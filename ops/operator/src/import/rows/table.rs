@@ -5,8 +5,9 @@ use std::io;
 use super::columns::{Column, Titles};
 use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record};
 use super::field_path::FieldPath;
+use super::fix::{Fix, TITLE, words};
 use super::problem::{Finding, Problem, shorten};
-use super::report::{FIELD, TITLE, UNCHECKED, offset_option, option, title_option};
+use super::report::UNCHECKED;
 use super::table_rows::{TableRows, shown};
 use super::value_type::FieldType;
 use super::values::ValueReader;
@@ -146,13 +147,13 @@ impl Table<'_> {
             Some((delimiter, Vec::from_iter(record.cells.iter().map(title_of))))
         });
         let (delimiter, cells) = readings.max_by_key(|(_, cells)| cells.len()).unwrap_or_default();
-        let mut choices = Vec::from_iter(names.iter().map(|name| title_option(name)));
+        let mut fixes = Vec::from_iter(names.iter().cloned().map(Fix::Title));
         if cells.iter().any(|cell| cell.parse::<f64>().is_ok()) {
-            let header = vec![FIELD; cells.len()].join(&char::from(delimiter).to_string());
-            choices = vec![option("--header", &header)];
+            fixes = vec![Fix::Header { columns: cells.len(), delimiter: delimiter.into() }];
         }
-        if leaves.iter().any(|leaf| leaf.field(fields).ty.needs_offset()) {
-            choices.extend(offset_option(&mut options.clone()));
+        if options.zone.is_none() && leaves.iter().any(|leaf| leaf.field(fields).ty.needs_offset())
+        {
+            fixes.push(Fix::UtcOffset);
         }
         let mut text = format!(
             "{name} has no header with the fields of `{}`: {}\nits first line has: {}",
@@ -167,13 +168,13 @@ impl Table<'_> {
                 .any(|leaf| leaf.takes_null(fields) && leaf.field(fields).ty.has_empty_text())
         {
             text += &format!("\nan empty cell {}", Problem::AmbiguousEmpty);
-            choices.push(option("--null", ""));
+            fixes.push(Fix::Null(String::new()));
         }
         let advice = format!(
             "`--header` names the columns of a file without titles, and `--column` finds a title's field. \
              Fill in the words in capitals:\n{} {}\n{UNCHECKED}",
             options.command_line,
-            choices.join(" ")
+            words(&fixes)
         );
         refusal(text, &advice)
     }

@@ -281,7 +281,7 @@ impl<'a> ValueReader<'a> {
             }
             ValueType::Choice(choices) => {
                 Err(match choices.iter().find(|choice| choice.eq_ignore_ascii_case(text)) {
-                    Some(alike) => Problem::OtherWord(text.to_owned(), alike.clone()),
+                    Some(alike) => Problem::OtherWord(text.to_owned(), vec![alike.clone()]),
                     None => Problem::NoChoice(choices.clone()),
                 })
             }
@@ -289,7 +289,7 @@ impl<'a> ValueReader<'a> {
                 "true" | "t" | "yes" | "y" | "1" => Ok("true".to_owned()),
                 "false" | "f" | "no" | "n" | "0" => Ok("false".to_owned()),
                 _ if source == Source::Literal => Err(Problem::Expected("true or false")),
-                _ => Err(Problem::OtherWord(shorten(text), "true|false".to_owned())),
+                _ => Err(Problem::OtherWord(shorten(text), vec!["true".into(), "false".into()])),
             },
             ValueType::Integer { min, max } => {
                 let number = number(true)?;
