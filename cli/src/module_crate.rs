@@ -6,6 +6,7 @@
 mod build;
 mod cargo_run;
 mod generators;
+mod inputs;
 mod outline;
 mod outside_world;
 mod own_sources;
@@ -17,6 +18,7 @@ mod singleton;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cargo_metadata::{CrateType, Metadata, MetadataCommand, Package};
 use clap::Args;
@@ -25,6 +27,7 @@ use quorate_toolchain::{ensure_target, module_cargo};
 
 pub(crate) use self::build::{BuiltCrate, CrateBuild};
 pub(crate) use self::cargo_run::StopSwitch;
+use self::inputs::BuildInputs;
 use self::own_sources::OwnSources;
 pub(crate) use self::profile::Profile;
 use self::profile::ProfileSettings;
@@ -35,6 +38,8 @@ use crate::error::{CliError, ErrorKind, Result, Slug};
 const TARGET_DIR: &str = "quorate";
 /// The library on which modules depend.
 const SDK: &str = "quorate-guest";
+/// Stands for the directory of the workspace in the paths that the compiler prints.
+const REMAPPED_WORKSPACE: &str = "workspace";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CrateArgs {
@@ -115,6 +120,7 @@ pub(crate) struct ModuleCrate {
     is_offline: bool,
     profile_settings: ProfileSettings,
     sources: OwnSources,
+    inputs: Mutex<BuildInputs>,
 }
 
 impl ModuleCrate {
@@ -136,6 +142,7 @@ impl ModuleCrate {
             is_offline: args.offline,
             profile_settings,
             sources,
+            inputs: Mutex::default(),
         })
     }
 
@@ -151,6 +158,20 @@ impl ModuleCrate {
     /// Returns cargo's own target directory.
     pub(crate) fn target(&self) -> &Path {
         self.metadata.target_directory.as_std_path()
+    }
+
+    fn inputs(&self) -> MutexGuard<'_, BuildInputs> {
+        self.inputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the directories of the local packages that the builds so far have reached.
+    pub(crate) fn local_packages(&self) -> Vec<PathBuf> {
+        self.inputs().packages.iter().cloned().collect()
+    }
+
+    /// Returns the files that a failed build has read. Blocks.
+    pub(crate) fn files_of_failed_build(&self) -> Vec<PathBuf> {
+        self.inputs().files(self.workspace(), &self.build_directory())
     }
 
     /// Each set of features has its own directory. Cargo keeps only one build of a cdylib, so a test that needs two
@@ -208,7 +229,7 @@ impl ModuleCrate {
         let target = self.cargo_directory(options);
         // Panic messages contain source paths. The compiler replaces `root` in these paths, so that the module is the
         // same in whichever directory it is built. All modules of the workspace use one name, and so share a build.
-        let remapped_paths = [(root, "workspace")];
+        let remapped_paths = [(root, REMAPPED_WORKSPACE)];
         let cfgs = options.cfgs();
         let mut cargo = module_cargo("rustc", root, &target, &remapped_paths, &cfgs);
         if profile.is_incremental() {

@@ -35,6 +35,8 @@ const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "fingerprints.mjs",
     "globals.mjs",
     "heap.mjs",
+    "inputs.mjs",
+    "lines.mjs",
     "missing-globals.mjs",
     "module.mjs",
     "positions.mjs",
@@ -89,8 +91,6 @@ pub(crate) struct BuiltModule {
     pub(crate) code: Vec<u8>,
     /// The path to which the caller writes the finished module.
     pub(crate) target: PathBuf,
-    /// The files that the build has read, without packages.
-    pub(crate) sources: Vec<PathBuf>,
     /// Temporary file with the module, without its schema.
     file: PathBuf,
     /// The JSON Schema of its payloads.
@@ -170,6 +170,13 @@ impl BuildScript {
         node.arg(directory.join(MAIN_SCRIPT)).arg(directory);
         node.current_dir(project).stdin(Stdio::null()).stdout(io::stderr());
         node
+    }
+
+    /// Returns the absolute paths of the files that the command has read, even if the build has failed. Empty if Node.js
+    /// has crashed.
+    pub(crate) fn inputs(&self) -> Vec<PathBuf> {
+        let json = fs::read(self.directory.path().join("inputs.json")).unwrap_or_default();
+        serde_json::from_slice(&json).unwrap_or_default()
     }
 
     /// Reads the result, after the command has ended.

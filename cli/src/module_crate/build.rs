@@ -11,10 +11,12 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::module::{ModuleLimits, ModuleRejection};
 use quorate_engine::{
-    Callers, ConstantsError, Engine, prepare_constants, prune, require_isolation,
+    Callers, ConstantsError, Engine, prepare_constants, prune, readable_backtrace,
+    require_isolation,
 };
 
 use super::cargo_run::{CargoOutcome, CargoRun, Shown, StopSwitch};
+use super::inputs::prerequisites;
 use super::outside_world::{self, OutsideUses};
 use super::{BuildOptions, ModuleCrate, Profile, Singleton};
 use crate::error::{CliError, Result, Slug};
@@ -56,7 +58,7 @@ impl CrateBuild<'_> {
         let first = self.compile_first(profiles[0])?;
         let options = &first.options;
         let mut code = self.first_admitted(profiles, &first)?;
-        let sources = files_read_for(&first.file);
+        let sources = prerequisites(&first.file.with_extension("d"));
         self.warn(&code, &sources, options);
         if options.schema_feature.is_some() {
             let json = schema::ask_module(self.engine, self.name(), &code)?;
@@ -179,7 +181,7 @@ impl CrateBuild<'_> {
 
     fn constants_failed(&self, error: &ConstantsError) -> CliError {
         let mut text = format!("{}: cannot build the constants: {error}", self.name().display());
-        for function in &error.backtrace {
+        for function in readable_backtrace(&error.backtrace) {
             text += &format!("\n    {function}");
         }
         CliError::refused(Slug::BuildFailed, text)
@@ -231,18 +233,8 @@ impl CrateBuild<'_> {
         options: &BuildOptions,
         shown: Shown,
     ) -> Result<CargoOutcome> {
-        let package = &self.module.package.id;
-        let run = CargoRun { package, shown, stop: self.stop };
+        let run = CargoRun { module: self.module, shown, stop: self.stop };
         let outcome = run.run(self.module.cargo(profile, options, self.is_colored));
         outcome.map_err(|error| CliError::host(format!("cannot run cargo: {error}")))
     }
-}
-
-/// Returns the sources of a compiled file, from the rule for `make` that cargo writes beside it.
-fn files_read_for(compiled: &Path) -> Vec<PathBuf> {
-    let rule = fs::read_to_string(compiled.with_extension("d")).unwrap_or_default();
-    // The rule is `TARGET: SOURCE SOURCE`. A space within a path is escaped, and is hidden as NUL during the split.
-    let rule = rule.replace("\\ ", "\0");
-    let sources = rule.split_whitespace().skip(1);
-    sources.map(|path| path.replace('\0', " ").into()).collect()
 }

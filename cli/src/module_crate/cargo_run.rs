@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cargo_metadata::Message;
 use cargo_metadata::diagnostic::DiagnosticLevel;
-use cargo_metadata::{Message, PackageId};
 use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::ModuleCrate;
 
 /// The trait that payload types need for the schema. Only rustc's message says which trait an error is about.
 const SCHEMA_TRAIT: &str = "JsonSchema";
@@ -31,7 +33,7 @@ pub(super) enum Shown {
 }
 
 pub(super) struct CargoRun<'a> {
-    pub(super) package: &'a PackageId,
+    pub(super) module: &'a ModuleCrate,
     pub(super) shown: Shown,
     /// Without a switch, cargo shares the process group of this program, so that Ctrl-C reaches it.
     pub(super) stop: Option<&'a StopSwitch>,
@@ -59,8 +61,10 @@ impl CargoRun<'_> {
     fn read_messages(&self, child: &mut Child) -> io::Result<CargoOutcome> {
         let mut outcome = CargoOutcome::MayLackSchema;
         for line in BufReader::new(child.stdout.take().expect("the output is piped")).lines() {
-            match serde_json::from_str(&line?) {
-                Ok(Message::CompilerMessage(message)) => {
+            let Ok(message) = serde_json::from_str::<Message>(&line?) else { continue };
+            self.module.inputs().note(&message);
+            match message {
+                Message::CompilerMessage(message) => {
                     let text = message.message.rendered.unwrap_or_default();
                     let is_error = message.message.level == DiagnosticLevel::Error;
                     if is_error && !text.contains(SCHEMA_TRAIT) {
@@ -70,7 +74,9 @@ impl CargoRun<'_> {
                         let _ = io::stderr().write_all(text.as_bytes());
                     }
                 }
-                Ok(Message::CompilerArtifact(artifact)) if artifact.package_id == *self.package => {
+                Message::CompilerArtifact(artifact)
+                    if artifact.package_id == self.module.package.id =>
+                {
                     let mut files = artifact.filenames.into_iter();
                     if let Some(file) = files.find(|file| file.extension() == Some("wasm")) {
                         outcome = CargoOutcome::Compiled(file.into());

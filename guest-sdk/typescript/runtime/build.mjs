@@ -6,11 +6,13 @@
 // of the tools go to standard error.
 //
 // That file has either `built`, which describes the modules and tests, or `failed`, which is an error for the author.
+// In both cases, `inputs.json` lists the files that the build has read.
 
 import { spawn } from "node:child_process";
 import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { setFlagsFromString } from "node:v8";
+import { listInputs, takeListedFiles } from "./inputs.mjs";
 import { buildModule } from "./module.mjs";
 import {
   BuildError,
@@ -41,14 +43,18 @@ const withTests = mode === "--tests";
 function runTsc(tsconfig) {
   const directory = installed("typescript");
   const program = join(directory, projectRequire(join(directory, "package.json")).bin.tsc);
-  const options = ["--noEmit", "--project", tsconfig, "--pretty", String(process.stderr.isTTY === true)];
+  const isPretty = process.stderr.isTTY === true;
+  const options = ["--noEmit", "--listFiles", "--project", tsconfig, "--pretty", String(isPretty)];
   const tsc = spawn(process.execPath, [program, ...options], { stdio: ["ignore", "pipe", "inherit"] });
-  let messages = "";
+  let output = "";
   tsc.stdout.setEncoding("utf8").on("data", (text) => {
-    messages += text;
+    output += text;
   });
   return new Promise((done, failed) => {
-    tsc.on("error", failed).on("close", (code) => done(code === 0 ? undefined : messages));
+    tsc.on("error", failed).on("close", (code) => {
+      const messages = takeListedFiles(output);
+      done(code === 0 ? undefined : messages);
+    });
   });
 }
 
@@ -146,4 +152,5 @@ const result = await build().then(
     return { failed: { slug: error.slug, message: error.message, hint: error.hint } };
   },
 );
+writeFileSync(join(outputDirectory, "inputs.json"), JSON.stringify(listInputs()));
 writeFileSync(join(outputDirectory, "result.json"), JSON.stringify(result));

@@ -51,6 +51,27 @@ function build(files, ...options) {
   return { directory, built, text: output + (failed ? `${failed.message}\n${failed.hint}` : "") };
 }
 
+test("a failed build lists the files that it has read", () => {
+  const files = {
+    "src/module.ts": moduleWith('import "../shared/index.ts";'),
+    // Only tsc reads the types, and only esbuild reads the text.
+    "shared/index.ts": 'import type { A } from "./types.ts"; import "./a.txt"; import "./missing.ts";',
+    "shared/types.ts": "export type A = Wrong;",
+    "shared/a.txt": "",
+    "shared/package.json": "{}",
+    "shared/tsconfig.json": '{ "extends": "./base", /* a comment */ }',
+    "shared/base.json": "{}",
+  };
+  const { directory, built, text } = build(files);
+  assert.equal(built, undefined);
+  assert.match(text, /Cannot find name 'Wrong'/);
+  assert.doesNotMatch(text, /^\/.*\.ts$/m);
+  /** @type {string[]} */
+  const inputs = JSON.parse(readFileSync(join(directory, "inputs.json"), "utf8"));
+  const unlisted = Object.keys(files).filter((file) => !inputs.some((input) => input.endsWith(`/${file}`)));
+  assert.deepEqual(unlisted, []);
+});
+
 test("tsc refuses the globals of Node.js in src/, and knows those of a module", () => {
   const code =
     "export const f = () => [fetch, new URL('a').host, structuredClone(new TextEncoder()), process];";

@@ -2,6 +2,7 @@
 
 import { isBuiltin } from "node:module";
 import { resolve } from "node:path";
+import { noteLoadedFiles } from "./inputs.mjs";
 import { BuildError, checkEncoding, installed, originOf, projectRequire, SEE_ABOVE } from "./project.mjs";
 
 /** @typedef {import("esbuild").BuildOptions} Options */
@@ -44,7 +45,7 @@ export async function tryBundle({ plugins = [], ...options }) {
       logLevel: "silent",
       platform: "neutral",
       mainFields: ["module", "main"],
-      plugins: [oneLibrary, ...plugins],
+      plugins: [noteLoadedFiles, oneLibrary, ...plugins],
       ...options,
     });
   } catch (error) {

@@ -34,7 +34,7 @@ const FOR_BROWSERS = {
 };
 
 /**
- * Returns the module's code and schema, the project's files in it, and a sentence that names its largest inputs.
+ * Returns the module's code and schema, and a sentence that names its largest inputs.
  *
  * @param {string} main The file whose default export is the module.
  * @param {import("./project.mjs").Project} project
@@ -54,11 +54,10 @@ export async function buildModule(main, { name, version, strict, strictKeys, str
   warnOfMissing(marked.code, marked.sourceMap);
 
   const largest = describeLargestInputs(metafile);
-  const sources = Object.keys(metafile.inputs).filter(isProjectFile);
   const toolchain = hashToolchain(Object.keys(metafile.inputs), { strict, strictKeys });
   try {
     const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest, toolchain);
-    return { code, schema, sources, largest };
+    return { code, schema, largest };
   } catch (error) {
     if (!(error instanceof TopLevelError)) throw error;
     let hint = "top-level code runs once, during the build";
@@ -138,13 +137,6 @@ function hashToolchain(inputs, settings) {
   }
   return hash.digest("hex");
 }
-
-/**
- * Returns false for the files of packages, and for the code that the build adds: `<start>` and `<runtime>`.
- *
- * @param {string} path
- */
-const isProjectFile = (path) => !packageOf(path) && !path.startsWith("<");
 
 /** Names the packages and files with the most code in a bundle. @param {import("esbuild").Metafile} metafile */
 function describeLargestInputs({ outputs }) {

@@ -3,6 +3,7 @@
 //! The build is quicker and less optimised than that of `quorate module build`. The module is not written to
 //! `target/NAME.wasm`, so nobody deploys it to production by mistake.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,8 +37,9 @@ pub(super) struct RustProject {
     is_colored: bool,
     /// The usual files of the crate, of its workspace, and of the crates that it depends on by path.
     declared: Vec<PathBuf>,
-    /// The files that the last successful build read, such as those of `include_str!`.
-    read_by_compiler: Vec<PathBuf>,
+    /// The files that the last build read, such as those of `include_str!`. A failed build may have stopped early, so it
+    /// only adds to them.
+    inputs: BTreeSet<PathBuf>,
 }
 
 /// Stops a build when its future is dropped.
@@ -55,11 +57,11 @@ impl RustProject {
         args.manifest()?;
         let declared = crate_files(&args.dir.canonicalize().unwrap_or_default());
         let engine = Arc::new(engine);
-        Ok(Self { args, engine, is_colored, declared, read_by_compiler: Vec::new() })
+        Ok(Self { args, engine, is_colored, declared, inputs: BTreeSet::new() })
     }
 
     pub(super) fn sources(&self) -> Sources {
-        let paths = [&self.declared[..], &self.read_by_compiler].concat();
+        let paths = self.declared.iter().chain(&self.inputs).cloned().collect();
         Sources { paths, extensions: &["rs"] }
     }
 
@@ -70,10 +72,17 @@ impl RustProject {
         self.declared = declared_files(&module);
         let settings = read_settings(&module)?;
 
-        let BuiltCrate { code, sources } = self.run_build(Arc::clone(&module)).await?;
-        self.read_by_compiler = sources;
+        let built = self.run_build(Arc::clone(&module)).await;
+        if let Ok(built) = &built {
+            self.inputs = built.sources.iter().cloned().collect();
+        } else {
+            let module = Arc::clone(&module);
+            self.inputs.extend(blocking(move || Ok(module.files_of_failed_build())).await?);
+        }
+        self.inputs.extend(module.local_packages().iter().flat_map(|path| crate_files(path)));
         // Files in `target/` come from the build itself. Watching them could start one build after another.
-        self.read_by_compiler.retain(|path| !path.starts_with(module.target()));
+        self.inputs.retain(|path| !path.starts_with(module.target()));
+        let code = built?.code;
         let directory = module.directory();
         Ok(Build {
             code: code.into(),
