@@ -8,7 +8,6 @@ mod client_files;
 mod cluster_choice;
 mod command_line;
 mod commands;
-mod compat;
 mod error;
 mod keys;
 mod library;

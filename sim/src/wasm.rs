@@ -8,7 +8,9 @@ use quorate_core::module::{
     Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
 };
 use quorate_core::state::Fault;
-use quorate_engine::{Config, Diagnostic, DiagnosticOrigin, DiagnosticSink, Engine, LogLevel};
+use quorate_engine::{
+    Config, Diagnostic, DiagnosticOrigin, DiagnosticSink, Engine, LogLevel, readable_backtrace,
+};
 use quorate_guest::Level;
 use quorate_guest::native::PanicReport;
 
@@ -17,6 +19,8 @@ use crate::notes::{Note, Notes};
 
 /// Maximum number of compiled modules that the shared engine keeps in memory.
 const MODULES_MAX: usize = 32;
+/// The details of a trap are one line, which names this many functions.
+const FUNCTIONS_MAX: usize = 3;
 
 /// Returns the engine that all simulations of this process share, so that a module is compiled only
 /// once. The user's other processes share its machine code.
@@ -96,6 +100,8 @@ impl DiagnosticSink for NoteCollector {
                 Note::Panicked(describe_panic(&PanicReport { message, file, line }))
             }
             Diagnostic::Trapped { backtrace, limit, .. } => {
+                let mut backtrace = readable_backtrace(&backtrace);
+                backtrace.truncate(FUNCTIONS_MAX);
                 let functions = backtrace.join(", called by ");
                 Note::Trapped(match limit {
                     Some(limit) if backtrace.is_empty() => limit,

@@ -2,10 +2,8 @@
 
 use quorate_admin_api::{LineKind, ModuleLine};
 use quorate_core::module::Export;
-use quorate_engine::export_name;
+use quorate_engine::{export_name, readable_backtrace};
 use quorate_operator::escape::one_line;
-
-use crate::compat::is_unnamed_function;
 
 /// Stands for a field that the node has not sent.
 const UNKNOWN: &str = "?";
@@ -63,11 +61,8 @@ fn format_operation(line: &ModuleLine) -> String {
     if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) }
 }
 
-/// Formats one indented line for each function. Empty if no function has a name, as in a module in TypeScript,
-/// because the numbers alone tell an author nothing.
-fn format_backtrace(functions: &[String]) -> String {
-    if functions.iter().all(|function| is_unnamed_function(function)) {
-        return String::new();
-    }
-    format!("\n    {}", functions.join("\n    "))
+/// Formats one indented line for each function that the author can look up.
+fn format_backtrace(backtrace: &[String]) -> String {
+    let functions = readable_backtrace(backtrace).into_iter();
+    functions.map(|function| "\n    ".to_owned() + &one_line(&function)).collect()
 }

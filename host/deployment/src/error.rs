@@ -6,7 +6,7 @@ use quorate_admin_api::ErrorBody;
 use quorate_core::module::{ModuleHash, ModuleRejection, Trap};
 use quorate_core::records::NotActivated;
 use quorate_core::state::Fault;
-use quorate_engine::{Diagnostic, export_name};
+use quorate_engine::{Diagnostic, export_name, readable_backtrace};
 use quorate_raft::NotLeader;
 use quorate_raft::rpc::Readiness;
 use quorate_raft::types::NodeId;
@@ -133,7 +133,7 @@ impl ActivationFailure {
                     if let Some(limit) = limit {
                         message += &format!("\n  {limit}");
                     }
-                    for function in backtrace {
+                    for function in readable_backtrace(&backtrace) {
                         message += &format!("\n    {function}");
                     }
                 }

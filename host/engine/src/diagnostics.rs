@@ -241,13 +241,21 @@ pub fn printable(bytes: &[u8]) -> String {
         if is_harmless(character) {
             text.push(character);
         } else {
-            write!(text, "{}", character.escape_unicode()).expect("a String takes any text");
+            write!(text, "{}", character.escape_default()).expect("a String takes any text");
         }
     }
     if cut.len() < bytes.len() {
         text.push('…');
     }
     text
+}
+
+/// Like [`printable`], but joins the lines with semicolons. The message of a failed `assert_eq!` has three lines.
+pub(crate) fn panic_message(bytes: &[u8]) -> String {
+    // With the one extra byte, `printable` sees that the message is too long, and marks it as cut.
+    let message = String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX + 1)]);
+    let lines: Vec<_> = message.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    printable(lines.join("; ").as_bytes())
 }
 
 /// Returns the name of a module's function as its author wrote it, such as `bank::transfer`.
@@ -275,14 +283,20 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(printable(b"a\x1b[31mred\nb\xff"), "a\\u{1b}[31mred\\u{a}b\u{fffd}");
+        assert_eq!(printable(b"a\x1b[31mred\nb\xff"), "a\\u{1b}[31mred\\nb\u{fffd}");
+    }
+
+    #[test]
+    fn lines_of_a_panic_are_joined() {
+        let message = b"assertion `left == right` failed\n  left: 300\r\n\n right: 0\n";
+        assert_eq!(panic_message(message), "assertion `left == right` failed; left: 300; right: 0");
     }
 
     #[test]
     fn functions_have_the_names_of_their_source() {
         let symbol = "_ZN4bank8transfer17h6edcd095b0d4b6b9E";
         assert_eq!(function_name(7, Some(symbol)), "bank::transfer");
-        assert_eq!(function_name(7, Some("apply\n")), "apply\\u{a}");
+        assert_eq!(function_name(7, Some("apply\n")), "apply\\n");
         assert_eq!(function_name(7, None), "function 7");
     }
 

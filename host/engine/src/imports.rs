@@ -18,7 +18,7 @@ use wasmparser::ValType;
 use wasmtime::{Caller, Linker, Result};
 
 use crate::config::PAGE_BYTES;
-use crate::diagnostics::{Diagnostic, LogLevel, TEXT_BYTES_MAX, printable};
+use crate::diagnostics::{Diagnostic, LogLevel, TEXT_BYTES_MAX, panic_message, printable};
 use crate::guest::{Guest, HostError};
 use crate::host_call::{CallerMemory, HostCall};
 use crate::{cost, rewrite};
@@ -350,7 +350,7 @@ fn abort(
         let message = memory.range(message, message_len)?;
         let file = memory.range(file, file_len)?;
         guest.report(Diagnostic::Panicked {
-            message: printable(memory.read(message)),
+            message: panic_message(memory.read(message)),
             file: printable(memory.read(file)),
             line: line.cast_unsigned(),
         });

@@ -16,6 +16,7 @@
 //! This crate is internal: its API may change in any release.
 
 mod admission;
+mod backtrace;
 mod cache;
 mod call_graph;
 mod callers;
@@ -51,6 +52,7 @@ mod stack;
 mod variables;
 
 pub use admission::{ModuleInspection, ModuleItem, inspect, memory_bytes_max};
+pub use backtrace::readable_backtrace;
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
 pub use callers::Callers;
 pub use code_reuse::compile_for_node;

@@ -11,9 +11,6 @@ use super::target::Target;
 use crate::error::Result;
 use crate::terminal::log_line::format_line;
 
-/// Backtraces leave out the functions whose names begin like this. They handle a panic, or call the author's code.
-const LIBRARY_PREFIXES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
-
 /// Prints the log of the node `id` of the cluster `target`, whenever that node is running. Returns only if the output
 /// is closed.
 pub(super) async fn follow(target: &Target<'_>, id: u16) -> Result<()> {
@@ -31,11 +28,10 @@ async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
     loop {
         let lines = log.next_lines().await;
         let shows_commands = target.running.oldest().await.id == node.id;
-        for mut line in lines {
+        for line in lines {
             // A line names the log entry that has caused it. A query has none.
             let is_from_query = line.entry.is_none();
             if shows_commands || is_from_query {
-                line.backtrace.retain(|function| !is_library_function(function));
                 target.plan.announce(
                     json!({ "event": "module-log", "line": line }),
                     &format_line(&line),
@@ -43,10 +39,4 @@ async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
             }
         }
     }
-}
-
-fn is_library_function(name: &str) -> bool {
-    // The method of a trait is written as `<Type as Trait>::method`.
-    let name = name.trim_start_matches('<');
-    LIBRARY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

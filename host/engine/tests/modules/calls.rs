@@ -343,8 +343,7 @@ fn panic_is_reported_and_traps() {
     else {
         panic!("{found:?}");
     };
-    let expected =
-        Diagnostic::Panicked { message: "oh\\u{a}n".into(), file: "lib.rs".into(), line: 7 };
+    let expected = Diagnostic::Panicked { message: "oh; n".into(), file: "lib.rs".into(), line: 7 };
     assert_eq!(*panicked, expected);
     assert_eq!((*trap, *export), (Trap::Panicked, Export::Apply));
     // These are functions of the probe, innermost first.

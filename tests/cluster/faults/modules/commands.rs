@@ -161,7 +161,7 @@ async fn flood_the_log(cluster: &Cluster, client: &Client) {
         assert!(log.len() < 8 << 20, "node {id} has logged {} bytes", log.len());
         assert!(!log.contains('\u{1b}'), "node {id} has logged an escape character");
         // The earlier command `b` has panicked with a terminal colour and a line break in its message.
-        assert!(log.contains("module panicked: \\u{1b}[31mred\\u{a}"), "node {id}");
+        assert!(log.contains("module panicked: \\u{1b}[31mred; "), "node {id}");
         assert!(log.lines().all(|line| line.len() < 40 << 10), "node {id}");
     }
 }
