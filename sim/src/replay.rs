@@ -15,6 +15,9 @@
 //! ```
 //!
 //! A row that the file lacks is unknown, and never absent: reading it ends the replay with [`ReplayError::Missing`].
+//!
+//! The file also fits later state versions of the module. Its rows go through the row upgrades, and through a migration
+//! if it has all rows that the migration reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,9 +29,11 @@ use quorate_guest::native::ExportedModule;
 use serde::{Deserialize, Serialize};
 
 mod call;
+mod conversion;
 mod data;
 #[cfg(feature = "wasm")]
 mod description;
+mod indexes;
 mod key_writer;
 mod outcome;
 #[cfg(feature = "wasm")]
@@ -38,10 +43,11 @@ mod text;
 
 pub use call::Call;
 use call::Input;
+use conversion::Conversion;
 use data::{SavedData, SavedView};
 pub use outcome::{CallResult, Outcome, Write};
 #[cfg(feature = "wasm")]
-pub use recording::{LoggedCall, LoggedEntry, SaveOptions};
+pub use recording::{Deployment, LoggedCall, LoggedEntry, SaveOptions};
 use runner::Runner;
 pub use text::{StoredKey, Text};
 
@@ -67,7 +73,7 @@ pub struct Replay {
     limits: ModuleLimits,
 }
 
-/// The module that has run the call in the cluster.
+/// The module for which the rows were saved: the cluster's, or a later version that was deployed on a copy of them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 struct SavedModule {
@@ -101,8 +107,8 @@ pub enum ReplayError {
     Module(String),
     /// The module reads something that the file lacks, so its result is unknown.
     #[error(
-        "the module reads {read}, which the file lacks\n  hint: save the call again, with `quorate replay save {entry} \
-         --module FILE.wasm` for the rows that this module reads, or with `--whole-state` for all rows"
+        "the module reads {read}, which the file lacks\n  hint: save the call again, with `{save} --module FILE.wasm` \
+         for the rows that this module reads, or with `--whole-state` for all rows"
     )]
     #[non_exhaustive]
     Missing {
@@ -110,6 +116,8 @@ pub enum ReplayError {
         read: String,
         /// Log index of the call.
         entry: u64,
+        /// The command that saves the call again, with the same invariants.
+        save: String,
     },
     /// The call cannot be saved.
     #[error("{0}")]
@@ -181,8 +189,8 @@ impl Replay {
     /// Runs the call once, with `M` as native code. Fuel, memory and stack are unlimited.
     ///
     /// # Errors
-    /// [`ReplayError::Missing`] if `M` reads more than the file has. [`ReplayError::Module`] if it has a different name
-    /// or state version. A trap or an error of the call is an [`Outcome`].
+    /// [`ReplayError::Missing`] if `M` reads more than the file has. [`ReplayError::Module`] if it has a different name,
+    /// or cannot convert the saved rows to its state version. A trap or an error of the call is an [`Outcome`].
     pub fn run<M: ExportedModule>(&self) -> Result<Outcome, ReplayError> {
         self.run_in(&Runner::native::<M>(&self.limits)?)
     }
@@ -197,8 +205,8 @@ impl Replay {
     }
 
     fn run_in(&self, runner: &Runner) -> Result<Outcome, ReplayError> {
-        runner.check_fits(&self.module)?;
-        let view = Arc::new(SavedView::new(self.data.clone(), runner.keys.clone()));
+        runner.check_name(&self.module.name)?;
+        let view = Arc::new(SavedView::new(self.data_for(runner)?, runner.keys.clone()));
         let scene = runner::Scene {
             call: &self.call,
             input: &self.input,
@@ -210,9 +218,61 @@ impl Replay {
             Ok(Outcome::of(&ran, broken, &self.input, runner))
         });
         match view.missing() {
-            Some(read) => Err(ReplayError::Missing { read, entry: self.call.entry }),
+            Some(read) => Err(ReplayError::Missing {
+                read,
+                entry: self.call.entry,
+                save: self.save_command(),
+            }),
             None => outcome,
         }
+    }
+
+    /// Returns the saved data as `module` would find it after its deployment.
+    fn data_for(&self, module: &Runner) -> Result<SavedData, ReplayError> {
+        let version = self.module.state_version;
+        let is_converted = version != module.manifest.state_version;
+        let mut data = self.data.clone();
+        if is_converted {
+            self.convert(&mut data, module, |conversion| conversion.migrate(module, version, &[]))?;
+        }
+        if !data.is_whole_state {
+            for range in indexes::outdated(&data, version, module)? {
+                data.forget(&range);
+            }
+        } else if is_converted || !indexes::outdated(&data, version, module)?.is_empty() {
+            self.convert(&mut data, module, |conversion| conversion.prepare(module))?;
+        }
+        Ok(data)
+    }
+
+    fn convert(
+        &self,
+        data: &mut SavedData,
+        module: &Runner,
+        work: impl FnOnce(&mut Conversion) -> Result<(), ReplayError>,
+    ) -> Result<(), ReplayError> {
+        let view = Arc::new(SavedView::new(data.clone(), module.keys.clone()));
+        let mut conversion = Conversion::new(view.clone(), self.call.time_us);
+        let converted = work(&mut conversion);
+        let cause = match (view.missing(), converted) {
+            (Some(read), _) => format!("the module's migration reads {read}, which the file lacks"),
+            (None, Err(ReplayError::Module(cause))) => cause,
+            (None, converted) => return converted.map(|()| data.write(conversion.changes())),
+        };
+        Err(ReplayError::Module(format!(
+            "{cause}\n  hint: save the call again, with `{} --module FILE.wasm`, which deploys that module on a copy of \
+             the data. To pass several migrations, repeat --module for each",
+            self.save_command()
+        )))
+    }
+
+    fn save_command(&self) -> String {
+        let mut command =
+            format!("quorate replay save {}:{}", self.call.entry, self.call.operation);
+        for name in &self.invariants {
+            command.extend([" --invariant ", name.as_str()]);
+        }
+        command
     }
 
     /// Returns the reason why a test with this outcome fails, if it does.

@@ -246,6 +246,38 @@ async fn bisect_finds_a_failure_that_has_healed_with_a_later_invariant() {
     assert!(!Path::new(&file).exists());
 }
 
+#[test]
+fn call_is_saved_for_the_state_version_of_a_later_module() {
+    let files = Files::new();
+    let dev = files.start_dev(&without_invariant());
+    let second = files.module("second.wasm", &with_invariant(Tally::second(), 1));
+    let third = Tally { migrates_from: vec![2], ..Tally::new(3, 3) };
+    let third = files.module("third.wasm", &with_invariant(third, 1));
+    let file = files.path("bug.json");
+    let run = |module: &str| {
+        Command::new(QUORATE).args(["replay", "run", &file, "--module", module]).output().unwrap()
+    };
+    dev.json(&["call", "--hex", "61"]);
+    dev.json(&["call", "--hex", "61"]);
+
+    let bisect = ["replay", "bisect", "--module", &second, "--out", &file, "-o", "json"];
+    assert_eq!(json_of(&dev.run(&bisect), 5)["saved"]["file"], file);
+    assert_fails(&run(&second), 1, "the invariant never-two fails");
+
+    // The next migration needs rows that the file lacks. The command in the error keeps the invariant.
+    let refused = String::from_utf8(run(&third).stderr).unwrap();
+    let (_, hint) = refused.split_once("`quorate ").expect(&refused);
+    let (save, _) = hint.split_once(" --module FILE.wasm`").expect(&refused);
+    let save = |modules: &[&str]| {
+        let command: Vec<_> = save.split(' ').collect();
+        dev.run(&[&command, modules, &["--out", &file, "--yes"]].concat())
+    };
+    assert_fails(&save(&["--module", &third]), 2, "from the state version 1 to 3");
+    let saved = save(&["--module", &second, "--module", &third]);
+    assert!(saved.status.success(), "{saved:?}");
+    assert_fails(&run(&third), 1, "the invariant never-two fails");
+}
+
 #[tokio::test]
 #[ignore = "soak"]
 async fn bisect_of_a_costly_invariant_skips_states_and_says_so() {

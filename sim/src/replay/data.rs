@@ -1,10 +1,11 @@
 //! The part of a cluster's state that a replay knows, and a view that refuses to guess the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use quorate_core::keys;
 use quorate_core::memory::InMemoryState;
+use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::records::{Record as _, SessionProfile};
 use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit};
 use quorate_guest::SessionId;
@@ -72,6 +73,34 @@ impl SavedData {
         let ended =
             self.sessions.iter().filter(|(_, session)| !session.live && session.client.is_some());
         ended.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn rows_in(
+        &self,
+        (start, end): &KeyRange,
+    ) -> impl Iterator<Item = (&Vec<u8>, &Value)> + use<'_> {
+        self.rows.0.range(start.clone()..end.clone())
+    }
+
+    pub(super) fn write(&mut self, changes: &Overlay) {
+        for (key, value) in changes.iter() {
+            self.rows.write([(key, value.cloned())]);
+            if value.is_none() {
+                self.absent.insert(key.to_vec());
+            }
+        }
+    }
+
+    /// Makes the keys of a range unknown. The data must not be the whole state.
+    pub(super) fn forget(&mut self, (start, end): &KeyRange) {
+        let is_outside = |key: &Vec<u8>| key < start || key >= end;
+        self.rows.0.retain(|key, _| is_outside(key));
+        self.absent.retain(is_outside);
+        let both_sides = |(from, before): &KeyRange| {
+            [(from.clone(), before.min(start).clone()), (from.max(end).clone(), before.clone())]
+        };
+        self.ranges = self.ranges.iter().flat_map(both_sides).collect();
+        self.join_ranges();
     }
 
     /// Sorts the ranges, and joins those that touch.
@@ -254,5 +283,49 @@ impl StateView for SavedView {
             }
             Order::Descending => format!("the rows before `{}`", self.show(known_start)),
         }))
+    }
+}
+
+/// A state with later changes.
+#[derive(Debug, Clone)]
+pub(super) struct ChangedState {
+    before: Arc<dyn StateView>,
+    changes: Overlay,
+}
+
+impl ChangedState {
+    pub(super) fn new(before: Arc<dyn StateView>) -> Self {
+        Self { before, changes: Overlay::new() }
+    }
+
+    pub(super) fn changes(&self) -> &Overlay {
+        &self.changes
+    }
+
+    /// Adds the writes of a call, whose keys lack the prefix of the module's data.
+    pub(super) fn write(&mut self, writes: &BTreeMap<Vec<u8>, Option<Value>>) {
+        for (key, value) in writes {
+            self.changes.write(keys::module_entry(key), value.clone());
+        }
+    }
+
+    pub(super) fn end_session(&mut self, session: SessionId) {
+        self.changes.delete(keys::profile(quorate_protocol::SessionId(session.to_bytes())));
+    }
+}
+
+impl StateView for ChangedState {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        get_through(&[&self.changes], &*self.before, key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        scan_through(&[&self.changes], &*self.before, start, end, order, visit).map(drop)
     }
 }

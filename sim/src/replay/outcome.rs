@@ -80,17 +80,7 @@ impl Outcome {
             Ok(ModuleReturn::Success(response)) if input.tag == tag::COMMAND => {
                 CallResult::Ok(runner.show(PayloadKind::Response, response))
             }
-            Ok(ModuleReturn::Success(response) | ModuleReturn::NextStep(response)) => {
-                CallResult::Ok(Text::of(response))
-            }
-            Ok(ModuleReturn::ApplicationError { code, payload }) => CallResult::Error {
-                code: *code,
-                message: Error::from_payload(*code, payload).message().to_owned(),
-            },
-            Err(trap) => CallResult::Trap {
-                name: trap.slug().to_owned(),
-                detail: ran.detail().map(str::to_owned),
-            },
+            _ => CallResult::of(ran),
         };
         let writes = ran.writes.iter().map(|(key, value)| Write {
             key: StoredKey(key.clone()),
@@ -123,6 +113,22 @@ impl Outcome {
 }
 
 impl CallResult {
+    /// Leaves a response as it is, without converting it to JSON.
+    pub(super) fn of(ran: &RecordedCall) -> Self {
+        match &ran.outcome {
+            Ok(ModuleReturn::Success(response) | ModuleReturn::NextStep(response)) => {
+                Self::Ok(Text::of(response))
+            }
+            Ok(ModuleReturn::ApplicationError { code, payload }) => Self::Error {
+                code: *code,
+                message: Error::from_payload(*code, payload).message().to_owned(),
+            },
+            Err(trap) => {
+                Self::Trap { name: trap.slug().to_owned(), detail: ran.detail().map(str::to_owned) }
+            }
+        }
+    }
+
     /// Returns true if the call has trapped.
     pub fn is_trap(&self) -> bool {
         matches!(self, Self::Trap { .. })

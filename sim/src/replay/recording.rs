@@ -3,6 +3,8 @@
 //! `core` applies the entry once to list its calls. To save a call, it applies the entry again, and stops just before
 //! the call. The [`CallContext`] at this point has all that the module could see, including the writes of earlier
 //! operations. The call then runs on a view of this context, which notes each read.
+//!
+//! To save the call for a later module, that module is first deployed on a copy of this view (`conversion.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,11 +21,13 @@ use quorate_guest::SessionId;
 use quorate_guest::native::ExportedModule;
 
 use super::call::{Call, Input};
-use super::data::{SavedData, SavedSession, session_of};
+use super::conversion::Conversion;
+use super::data::{ChangedState, SavedData, SavedSession, session_of};
 use super::key_writer::KeyWriter;
 use super::outcome::Outcome;
 use super::runner::{Runner, Scene, protocol_id, settle};
 use super::{FORMAT, Replay, ReplayError, SavedModule, description};
+use crate::BrokenInvariant;
 use crate::library::Library;
 use crate::recorder::{InstanceMode, RecordedCall, Recorder};
 
@@ -56,10 +60,20 @@ pub struct LoggedCall {
 pub struct SaveOptions<'a> {
     /// Saves all rows and sessions.
     pub whole_state: bool,
-    /// Also saves the rows that the call reads in this WebAssembly module, and takes the invariants from it.
+    /// Deploys this WebAssembly module on a copy of the data, saves the rows that the call reads there, and takes the
+    /// invariants from it.
     pub module: Option<&'a [u8]>,
     /// The names of invariants that must hold after the call. The rows that they read are saved too.
     pub invariants: &'a [String],
+}
+
+/// A module that is deployed on a copy of the data before a call is saved.
+#[derive(Debug, Clone, Copy)]
+pub struct Deployment<'a> {
+    /// The WebAssembly module.
+    pub code: &'a [u8],
+    /// The argument of its migration.
+    pub argument: &'a [u8],
 }
 
 /// All that is needed to apply an entry.
@@ -143,31 +157,39 @@ impl LoggedEntry {
     ///
     /// # Errors
     /// [`ReplayError::NotSaved`] if there is no such call, or if it has a different outcome outside of its entry.
-    /// [`ReplayError::Module`] if the module of `options` does not fit, or an invariant does not exist.
+    /// [`ReplayError::Module`] if the module of `options` cannot be deployed, or an invariant does not exist.
     pub fn save(&self, number: usize, options: &SaveOptions<'_>) -> Result<Replay, ReplayError> {
+        self.save_after(number, &[], options)
+    }
+
+    /// Like [`LoggedEntry::save`], but first deploys these modules in turn. The module of `options` follows them.
+    ///
+    /// # Errors
+    /// As [`LoggedEntry::save`].
+    pub fn save_after(
+        &self,
+        number: usize,
+        deployments: &[Deployment<'_>],
+        options: &SaveOptions<'_>,
+    ) -> Result<Replay, ReplayError> {
         let index = self.source.index;
         let no_call = || ReplayError::NotSaved(format!("entry {index} has no such call"));
         let logged = self.calls.get(number).ok_or_else(no_call)?;
-        let runner = &*logged.runner;
-        let module = SavedModule {
-            name: runner.manifest.name.clone(),
-            version: runner.manifest.version.clone(),
-            state_version: runner.manifest.state_version,
-            sha256: runner.hash.to_string(),
-        };
-        let other = options.module.map(|code| Runner::wasm(code, &runner.limits)).transpose()?;
-        let newest = other.as_ref().unwrap_or(runner);
-        newest.check_fits(&module)?;
+        let original = &*logged.runner;
+        let later = LaterModules::load(logged, deployments, options.module)?;
+        let newest = later.newest();
 
-        let view = Arc::new(NotingView::new(self.source.context_at(logged.attempt)?));
-        if options.whole_state {
-            view.note_whole_state(self.source.sessions()?)?;
-        }
-        // A fix often asks for the caller.
-        if let Some(session) = logged.call.session {
-            view.note_session(session)?;
-        }
-        let ran = view.run(logged, |scene| runner.call(scene))?;
+        let context = Arc::new(ContextView(self.source.context_at(logged.attempt)?));
+        let view_of = |rows: Arc<dyn StateView>| -> Result<Arc<NotingView>, Fault> {
+            let view = NotingView { context: Arc::clone(&context), rows, noted: Mutex::default() };
+            // A fix often asks for the caller.
+            if let Some(session) = logged.call.session {
+                view.note_session(session)?;
+            }
+            Ok(Arc::new(view))
+        };
+        let mut view = view_of(context.clone())?;
+        let ran = view.run(logged, |scene| original.call(scene))?;
         if (&ran.outcome, &ran.writes, &ran.effects)
             != (&logged.ran.outcome, &logged.ran.writes, &logged.ran.effects)
         {
@@ -177,26 +199,103 @@ impl LoggedEntry {
                 logged.call.function
             )));
         }
-        let invariants_after = |writes: &_| {
+        if !later.modules.is_empty() {
+            view = view_of(later.deploy(context.clone())?)?;
+        }
+        if options.whole_state {
+            view.note_whole_state(self.source.sessions()?)?;
+        }
+        let note_invariants = |writes: &_| {
             view.run(logged, |scene| newest.broken_invariants(scene, writes, options.invariants))
         };
-        let broken_invariants = invariants_after(&ran.writes)?;
         // An invariant stops at the first wrong row. Before the call it holds, so it reads as far as after a fix.
-        invariants_after(&BTreeMap::new())?;
-        if let Some(other) = &other {
-            invariants_after(&view.run(logged, |scene| other.call(scene))?.writes)?;
+        note_invariants(&BTreeMap::new())?;
+        // The file also serves the cluster's module, so that the test can be seen to fail before the fix.
+        let fits =
+            |module: &&Runner| module.manifest.state_version == newest.manifest.state_version;
+        let deployed = later.modules.last().map(|module| &module.runner);
+        for module in [original].into_iter().chain(deployed).filter(fits) {
+            note_invariants(&view.run(logged, |scene| module.call(scene))?.writes)?;
         }
+        let broken_invariants = later.broken_by_call(context, options.invariants)?;
         Ok(Replay {
             quorate_replay: FORMAT,
             notice: NOTICE.to_owned(),
-            module,
+            module: SavedModule {
+                name: newest.manifest.name.clone(),
+                version: newest.manifest.version.clone(),
+                state_version: newest.manifest.state_version,
+                sha256: newest.hash.to_string(),
+            },
             call: logged.call.clone(),
             recorded: Outcome { broken_invariants, ..logged.outcome.clone() },
             invariants: options.invariants.to_vec(),
             data: std::mem::take(&mut *lock(&view.noted)),
             input: logged.input.clone(),
-            limits: runner.limits.clone(),
+            limits: original.limits.clone(),
         })
+    }
+}
+
+/// The modules that replace the one of a call, in order.
+struct LaterModules<'a> {
+    logged: &'a LoggedCall,
+    modules: Vec<LaterModule<'a>>,
+}
+
+struct LaterModule<'a> {
+    runner: Runner,
+    argument: &'a [u8],
+}
+
+impl<'a> LaterModules<'a> {
+    fn load(
+        logged: &'a LoggedCall,
+        deployments: &[Deployment<'a>],
+        last: Option<&'a [u8]>,
+    ) -> Result<Self, ReplayError> {
+        let mut later = Self { logged, modules: Vec::new() };
+        let last = last.map(|code| Deployment { code, argument: &[] });
+        for Deployment { code, argument } in deployments.iter().copied().chain(last) {
+            let runner = Runner::wasm(code, &logged.runner.limits)?;
+            runner.check_name(&logged.runner.manifest.name)?;
+            if runner.hash != later.newest().hash {
+                later.modules.push(LaterModule { runner, argument });
+            }
+        }
+        Ok(later)
+    }
+
+    fn newest(&self) -> &Runner {
+        self.modules.last().map_or(&*self.logged.runner, |module| &module.runner)
+    }
+
+    /// Returns a copy of `rows` on which all modules were deployed.
+    fn deploy(&self, rows: Arc<dyn StateView>) -> Result<Arc<dyn StateView>, ReplayError> {
+        let mut conversion = Conversion::new(rows, self.logged.call.time_us);
+        let mut active = &*self.logged.runner;
+        for LaterModule { runner, argument } in &self.modules {
+            conversion.deploy(active, runner, argument)?;
+            active = runner;
+        }
+        Ok(conversion.into_state())
+    }
+
+    /// Returns those of the newest module's invariants `names` that fail after the call, as the cluster has run it.
+    fn broken_by_call(
+        &self,
+        before: Arc<ContextView>,
+        names: &[String],
+    ) -> Result<Vec<BrokenInvariant>, ReplayError> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let LoggedCall { call, input, ran, .. } = self.logged;
+        let mut after = ChangedState::new(before);
+        after.write(&ran.writes);
+        let state = self.deploy(Arc::new(after))?;
+        let scene = Scene { call, input, state, ended_sessions: Vec::new() };
+        self.newest().broken_invariants(&scene, &BTreeMap::new(), names)
     }
 }
 
@@ -326,18 +425,50 @@ impl Instance for WatchedInstance {
     }
 }
 
-/// Shows the state as the context of a call does, and notes all that is read.
+/// Shows the rows and the live sessions as the context of a call does.
+#[derive(Debug)]
+struct ContextView(CallContext);
+
+impl ContextView {
+    fn session(&self, id: SessionId) -> Result<SavedSession, Fault> {
+        Ok(SavedSession {
+            live: self.0.is_session_live(protocol_id(id)).map_err(fault_of)?,
+            client: self.0.session_client(protocol_id(id)).map_err(fault_of)?,
+        })
+    }
+}
+
+impl StateView for ContextView {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        let Some(id) = session_of(key) else {
+            return self.0.get(module_key(key)?).map_err(fault_of);
+        };
+        let session = self.session(id)?;
+        Ok(if session.live { session.profile() } else { None })
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        let mut visit = |key: &[u8], value: &Value| visit(&keys::module_entry(key), value);
+        let end = end.and_then(keys::module_key_of);
+        self.0.scan(module_key(start)?, end, order, &mut visit).map_err(fault_of)
+    }
+}
+
+/// Shows the sessions of a context and some rows, and notes all that is read.
 #[derive(Debug)]
 struct NotingView {
-    context: CallContext,
+    context: Arc<ContextView>,
+    rows: Arc<dyn StateView>,
     noted: Mutex<SavedData>,
 }
 
 impl NotingView {
-    fn new(context: CallContext) -> Self {
-        Self { context, noted: Mutex::default() }
-    }
-
     /// Runs `work` on this view. An ended session looks live until it is noted, so `work` runs again if it finds one.
     fn run<T>(
         self: &Arc<Self>,
@@ -360,10 +491,7 @@ impl NotingView {
     }
 
     fn note_session(&self, id: SessionId) -> Result<SavedSession, Fault> {
-        let session = SavedSession {
-            live: self.context.is_session_live(protocol_id(id)).map_err(fault_of)?,
-            client: self.context.session_client(protocol_id(id)).map_err(fault_of)?,
-        };
+        let session = self.context.session(id)?;
         lock(&self.noted).sessions.insert(id, session.clone());
         Ok(session)
     }
@@ -384,7 +512,7 @@ impl StateView for NotingView {
         if let Some(session) = session_of(key) {
             return Ok(self.note_session(session)?.profile());
         }
-        let value = self.context.get(module_key(key)?).map_err(fault_of)?;
+        let value = self.rows.get(key)?;
         let mut noted = lock(&self.noted);
         if let Some(value) = &value {
             noted.rows.0.insert(key.to_vec(), value.clone());
@@ -403,20 +531,16 @@ impl StateView for NotingView {
     ) -> Result<(), Fault> {
         let mut range = (start.to_vec(), end.map_or_else(|| keys::module_data().1, <[u8]>::to_vec));
         let mut note_and_visit = |key: &[u8], value: &Value| {
-            let key = keys::module_entry(key);
-            lock(&self.noted).rows.0.insert(key.clone(), value.clone());
-            let answer = visit(&key, value);
+            lock(&self.noted).rows.0.insert(key.to_vec(), value.clone());
+            let answer = visit(key, value);
             match (answer, order) {
                 (Visit::More, _) => {}
-                (Visit::Stop, Order::Ascending) => range.1 = key_after(&key),
-                (Visit::Stop, Order::Descending) => range.0 = key,
+                (Visit::Stop, Order::Ascending) => range.1 = key_after(key),
+                (Visit::Stop, Order::Descending) => range.0 = key.to_vec(),
             }
             answer
         };
-        let module_end = end.and_then(keys::module_key_of);
-        self.context
-            .scan(module_key(start)?, module_end, order, &mut note_and_visit)
-            .map_err(fault_of)?;
+        self.rows.scan(start, end, order, &mut note_and_visit)?;
         lock(&self.noted).ranges.push(range);
         Ok(())
     }

@@ -9,20 +9,20 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     Export, Manifest, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap,
 };
-use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::query::QueryTarget;
 use quorate_core::records::{ActiveModule, Record as _};
-use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::step::StepKind;
 use quorate_core::stored_modules::hash_of;
 use quorate_guest::SessionId;
 use quorate_guest::native::ExportedModule;
 use quorate_upgrade::Invariants;
 
+use super::ReplayError;
 use super::call::{Call, Input};
+use super::data::ChangedState;
 use super::key_writer::KeyWriter;
 use super::text::Text;
-use super::{ReplayError, SavedModule};
 use crate::BrokenInvariant;
 use crate::library::Library;
 use crate::recorder::{InstanceMode, RecordedCall, Recorder};
@@ -74,19 +74,12 @@ impl Runner {
         Ok(Self { library: Arc::new(library), hash, manifest, limits: limits.clone(), keys })
     }
 
-    /// Fails if this module would misread the rows of `saved`.
-    pub(super) fn check_fits(&self, saved: &SavedModule) -> Result<(), ReplayError> {
-        let Manifest { name, state_version, .. } = &self.manifest;
-        if *name != saved.name {
-            let text = format!("the call belongs to the module {}, but this is {name}", saved.name);
+    /// Fails unless this is a version of the module `expected`.
+    pub(super) fn check_name(&self, expected: &str) -> Result<(), ReplayError> {
+        let name = &self.manifest.name;
+        if name != expected {
+            let text = format!("the call belongs to the module {expected}, but this is {name}");
             return Err(ReplayError::Module(text));
-        }
-        if *state_version != saved.state_version {
-            return Err(ReplayError::Module(format!(
-                "the rows of the call have the state version {}, but the module has {state_version}, and a replay \
-                 runs no migration",
-                saved.state_version
-            )));
         }
         Ok(())
     }
@@ -110,7 +103,7 @@ impl Runner {
         Ok(settle(ran, context.limits()))
     }
 
-    fn call_in(
+    pub(super) fn call_in(
         &self,
         export: Export,
         input: &[u8],
@@ -145,7 +138,12 @@ impl Runner {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let state = Arc::new(StateAfter::new(scene, writes));
+        let mut state = ChangedState::new(Arc::clone(&scene.state));
+        state.write(writes);
+        for session in &scene.ended_sessions {
+            state.end_session(*session);
+        }
+        let state = Arc::new(state);
         let target = self.query_target(scene.call)?;
         let invariants = Invariants::new(&*self.library, state, target, self.library.clone())?;
         let known = invariants.names()?;
@@ -161,12 +159,15 @@ impl Runner {
         Ok(broken)
     }
 
-    fn query_target(&self, call: &Call) -> Result<QueryTarget, Fault> {
+    /// Returns a state without data, in which this module is active.
+    pub(super) fn records(&self) -> InMemoryState {
         let active = ActiveModule { hash: self.hash, index: 0, manifest: self.manifest.clone() };
-        let records =
-            InMemoryState([(keys::ACTIVE_MODULE.to_vec(), active.to_bytes().into())].into());
-        let mut target =
-            QueryTarget::of(&records, call.entry, call.time_us)?.expect("a module is active");
+        InMemoryState([(keys::ACTIVE_MODULE.to_vec(), active.to_bytes().into())].into())
+    }
+
+    fn query_target(&self, call: &Call) -> Result<QueryTarget, Fault> {
+        let mut target = QueryTarget::of(&self.records(), call.entry, call.time_us)?
+            .expect("a module is active");
         target.limits.module = self.limits.clone();
         Ok(target)
     }
@@ -189,40 +190,4 @@ pub(super) fn settle(mut ran: RecordedCall, limits: &ModuleLimits) -> RecordedCa
 
 pub(super) fn protocol_id(session: SessionId) -> quorate_protocol::SessionId {
     quorate_protocol::SessionId(session.to_bytes())
-}
-
-/// The state with the writes of a call, and without the sessions that have ended.
-#[derive(Debug)]
-struct StateAfter {
-    before: Arc<dyn StateView>,
-    changes: Overlay,
-}
-
-impl StateAfter {
-    fn new(scene: &Scene<'_>, writes: &BTreeMap<Vec<u8>, Option<Value>>) -> Self {
-        let mut changes = Overlay::new();
-        for (key, value) in writes {
-            changes.write(keys::module_entry(key), value.clone());
-        }
-        for session in &scene.ended_sessions {
-            changes.delete(keys::profile(protocol_id(*session)));
-        }
-        Self { before: Arc::clone(&scene.state), changes }
-    }
-}
-
-impl StateView for StateAfter {
-    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        get_through(&[&self.changes], &*self.before, key)
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        order: Order,
-        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
-    ) -> Result<(), Fault> {
-        scan_through(&[&self.changes], &*self.before, start, end, order, visit).map(drop)
-    }
 }

@@ -10,6 +10,7 @@ use self::log::{Log, expire};
 
 mod log;
 mod templates;
+mod versions;
 
 const STOCK: Map<String, u64> = Map::new("stock");
 const TOTAL: Item<u64> = Item::new("total");

@@ -53,7 +53,7 @@ pub(crate) struct InvariantArgs {
 pub(crate) struct ChosenInvariants {
     pub(crate) host: ThisHost,
     pub(crate) code: Option<Vec<u8>>,
-    argument: Vec<u8>,
+    pub(crate) argument: Vec<u8>,
     name: Option<String>,
     panics: Arc<LastPanic>,
 }

@@ -5,7 +5,7 @@ use quorate_backup::Step;
 use quorate_backup::bisect::{Breach, Effort, Findings, bisect};
 use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
-use quorate_sim::replay::{Replay, SaveOptions};
+use quorate_sim::replay::{Deployment, Replay, SaveOptions};
 use serde::Serialize;
 
 use super::past::with_past;
@@ -70,10 +70,14 @@ pub(crate) async fn run(args: &ReplayBisectArgs, options: &GlobalArgs) -> Result
         };
         let settings = SaveOptions {
             whole_state: args.file.whole_state,
-            module: chosen.code.as_deref(),
+            module: None,
             invariants: std::slice::from_ref(&breach.invariant.name),
         };
-        let save = |step: &Step<'_>| breaking_call(step, breach.origin.position, &settings);
+        let code = chosen.code.as_deref();
+        let deployment = code.map(|code| Deployment { code, argument: &chosen.argument });
+        let save = |step: &Step<'_>| {
+            breaking_call(step, breach.origin.position, deployment.as_slice(), &settings)
+        };
         let replay = past.observe_entry(&chosen.host, breach.origin.index, save).await;
         Ok((findings, replay.map(Option::flatten)))
     });
@@ -107,12 +111,13 @@ pub(crate) async fn run(args: &ReplayBisectArgs, options: &GlobalArgs) -> Result
 fn breaking_call(
     step: &Step<'_>,
     operation: u32,
+    deployments: &[Deployment<'_>],
     settings: &SaveOptions,
 ) -> Result<Option<Replay>> {
     let entry = logged_entry(step)?;
     for (number, logged) in entry.calls().iter().enumerate() {
         if logged.call.operation == operation {
-            let replay = entry.save(number, settings).map_err(not_saved)?;
+            let replay = entry.save_after(number, deployments, settings).map_err(not_saved)?;
             if !replay.recorded().broken_invariants.is_empty() {
                 return Ok(Some(replay));
             }

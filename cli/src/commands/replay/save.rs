@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use quorate_backup::Step;
 use quorate_operator::Progress as _;
-use quorate_sim::replay::{LoggedCall, LoggedEntry, ReplayError, SaveOptions};
+use quorate_sim::replay::{Deployment, LoggedCall, LoggedEntry, ReplayError, SaveOptions};
 
 use super::past::with_past;
 use super::test_file::{FileArgs, SavedCall};
@@ -18,6 +18,7 @@ use crate::commands::backup::search::cell;
 use crate::error::{CliError, Result};
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
+use crate::payload::read_module_argument;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -36,9 +37,15 @@ pub(crate) struct ReplaySaveArgs {
     /// Choose among several calls, by the number in their list
     #[arg(long, value_name = "NUMBER")]
     call: Option<usize>,
-    /// Also save the rows that this module reads, such as a fix
+    /// Save the rows for this module, such as a fix; repeat it for each migration
     #[arg(long, value_name = "FILE")]
-    module: Option<PathBuf>,
+    module: Vec<PathBuf>,
+    /// Argument for the migrations of these modules, at most 64 KiB; @FILE reads a file
+    #[arg(long, value_name = "TEXT|@FILE", requires = "module")]
+    argument: Option<String>,
+    /// Let the test also check this invariant after the call; can be repeated
+    #[arg(long, value_name = "NAME")]
+    invariant: Vec<String>,
     #[command(flatten)]
     file: FileArgs,
     #[command(flatten)]
@@ -74,18 +81,20 @@ impl fmt::Display for LogPosition {
 
 pub(crate) async fn run(args: &ReplaySaveArgs, options: &GlobalArgs) -> Result {
     let position = args.position;
-    let code = args.module.as_deref().map(read_module).transpose()?;
+    let modules = args.module.iter().map(|file| read_module(file)).collect::<Result<Vec<_>>>()?;
+    let argument = &read_module_argument(args.argument.as_deref())?;
+    let deployments: Vec<_> = modules.iter().map(|code| Deployment { code, argument }).collect();
     let file = args.file.open(position.index, options)?;
     let host = ThisHost::reporting_to(Arc::new(NoDiagnostics), options)?;
     let settings = SaveOptions {
         whole_state: args.file.whole_state,
-        module: code.as_deref(),
-        ..SaveOptions::default()
+        module: None,
+        invariants: &args.invariant,
     };
     let save = |step: &Step<'_>| {
         let entry = logged_entry(step)?;
         let number = choose(entry.calls(), position, args.call)?;
-        entry.save(number, &settings).map_err(not_saved)
+        entry.save_after(number, &deployments, &settings).map_err(not_saved)
     };
     let saved = with_past(&args.archive, options, async |past| {
         past.observe_entry(&host, position.index, save).await
@@ -100,7 +109,12 @@ pub(super) fn logged_entry(step: &Step<'_>) -> Result<LoggedEntry> {
 }
 
 pub(super) fn not_saved(error: ReplayError) -> CliError {
-    CliError::host(format!("cannot save the call: {error}"))
+    let text = format!("cannot save the call: {error}");
+    if matches!(error, ReplayError::Module(_)) {
+        CliError::input(text)
+    } else {
+        CliError::host(text)
+    }
 }
 
 fn no_call(position: LogPosition) -> CliError {
