@@ -80,19 +80,6 @@ use crate::codec::{Codec, Malformed};
 use crate::error::{Error, Result};
 use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 
-/// Runs the examples of the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/build/data.md")]
-#[doc = include_str!("../../docs/build/feeds.md")]
-#[doc = include_str!("../../docs/build/invariants.md")]
-#[doc = include_str!("../../docs/build/jobs.md")]
-#[doc = include_str!("../../docs/build/messages.md")]
-#[doc = include_str!("../../docs/build/migrations.md")]
-#[doc = include_str!("../../docs/build/partitions.md")]
-#[doc = include_str!("../../docs/build/totals-and-search.md")]
-#[doc = include_str!("../../docs/build/users.md")]
-struct Manual;
-
 mod sealed {
     /// Prevents implementations in other crates.
     pub trait Sealed {

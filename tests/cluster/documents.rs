@@ -1,8 +1,12 @@
-//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording.
+//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, wording, and code.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use quorate_tests::{quorate_binary, succeed};
+
+use crate::interop::environment::Environment;
 
 /// The pages that tests write from the source code.
 const GENERATED_PAGES: [&str; 4] = [
@@ -196,4 +200,42 @@ fn manual_uses_the_usual_words() {
         let found = unusual.iter().find(|words| text.contains(**words));
         assert_eq!(found, None, "{}", document.display());
     }
+}
+
+/// tests/doctests/ compiles Rust, and `documents/code.mjs` checks TypeScript and Python. Each finds its blocks by their
+/// opening fence.
+#[test]
+fn no_block_of_code_escapes_the_compilers() {
+    let compiled = ["rust", "rust,no_run", "ts", "tsx", "python"];
+    let others = "bash console diff dotenv ini json nginx promql sh sql text toml yaml";
+    let sources = files(root().join("cli/tests/cli"), "rs");
+    let project_tests: String =
+        sources.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+    for path in pages() {
+        let page = path.strip_prefix(root()).unwrap().to_str().unwrap();
+        let text = fs::read_to_string(&path).unwrap();
+        let fences = text.lines().filter_map(|line| line.trim_start().strip_prefix("```"));
+        for kind in fences.step_by(2) {
+            let language = kind.split(' ').next().unwrap();
+            let is_checked = if kind.starts_with("rust file=") {
+                project_tests.contains(&format!("/{page}\")"))
+            } else {
+                compiled.contains(&kind) || others.split(' ').any(|other| other == language)
+            };
+            assert!(is_checked, "no test compiles the block `{kind}` of {page}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "tools"]
+fn typescript_and_python_of_the_manual_have_correct_types() {
+    let packages = "esbuild@0.28 typescript@7 @types/node@26 @types/react@19 @types/react-dom@19";
+    let check = "require.resolve('@types/react-dom/package.json')";
+    let node = Environment::node_with("node-manual-1", check, packages);
+    let directory = tempfile::tempdir().unwrap();
+    let mut script = node.command();
+    script.arg(root().join("tests/cluster/documents/code.mjs")).arg(quorate_binary());
+    script.arg(node.file("node_modules")).arg(Environment::mypy().file("bin/python"));
+    succeed(script.arg(directory.path()));
 }

@@ -1,8 +1,17 @@
 // Follows the tutorial docs/start/typescript.md as a reader would, and runs the tests that it contains. Each block of
-// code goes into the file that its first line names. The examples of docs/build/ are built too.
+// code goes into the file that its first line names. The modules of the other pages are built too.
 
 import assert from "node:assert/strict";
-import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  appendFileSync,
+  cpSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { test } from "node:test";
 import { inRepository, quorate } from "./cli.ts";
@@ -43,21 +52,12 @@ function followTutorial(manual: string, module: string) {
   }
 }
 
-/** Writes the modules of the other pages. There, a block that begins with `import` is a whole module. */
+/** Writes the modules of all other pages. There, a module begins with `import`. */
 function writeExamples() {
-  const topics = [
-    "data",
-    "feeds",
-    "jobs",
-    "messages",
-    "migrations",
-    "partitions",
-    "totals-and-search",
-    "users",
-  ];
-  const pages = topics.map((topic) => `docs/build/${topic}.md`);
-  const text = pages.map((page) => readFileSync(inRepository(page), "utf8")).join("");
+  const pages = globSync(inRepository("docs/**/*.md"));
+  const text = pages.map((page) => readFileSync(page, "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
+    if (!code.includes("export default defineModule")) continue;
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);
   }
 }

@@ -1,4 +1,4 @@
-//! Runs the examples of the client's documentation against a real node.
+//! Runs the manual's Rust code, and runs the examples of the client's documentation against a real node.
 //!
 //! The node runs in the process of the example, because cargo builds no program for the doctests of a library.
 
@@ -51,9 +51,8 @@ fn config(data: &Path) -> Config {
     config
 }
 
-/// Documentation tests compile the programs of these pages of the manual.
+/// Has a documentation test for each block of Rust in the manual. `build.rs` writes them.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/call/rust-client.md")]
-#[doc = include_str!("../../../docs/call/retries.md")]
-#[doc = include_str!("../../../docs/call/partitions.md")]
-struct ClientPrograms;
+mod manual {
+    include!(concat!(env!("OUT_DIR"), "/manual.rs"));
+}
