@@ -26,7 +26,7 @@ use crate::store::migration::{activation, check, stored};
 use crate::store::{correction, migration, session_hooks};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
-use crate::{invariants, messages, place, split};
+use crate::{invariants, messages, place, rules, split};
 
 /// The message of a panic for an input that cannot be decoded.
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
@@ -214,6 +214,14 @@ fn apply<M: Module>(
         // Tells operators which tables still convert rows or fill indexes in the background.
         Call::DescribeBackgroundWork => activation::describe_background_work::<M>(cx.store()),
         Call::Split(call) => split::answer(cx, call).map(Returned::Response),
+        // `const` spares a module without rules the compilation of their code.
+        Call::Rules { payload } => {
+            if const { M::__RULES.is_empty() } {
+                Ok(EMPTY_RESPONSE)
+            } else {
+                rules::answer::<M>(cx.host(), payload).map(Returned::Response)
+            }
+        }
         // A newer host reports an event that this SDK does not know. Ignore it.
         Call::Unknown => Ok(EMPTY_RESPONSE),
         // All other calls of this export are about a session.

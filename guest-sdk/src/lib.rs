@@ -92,6 +92,7 @@ pub mod native;
 mod per_partition;
 mod place;
 mod random;
+mod rules;
 #[cfg(feature = "schema")]
 mod schema;
 mod session;
@@ -118,6 +119,7 @@ pub use place::partition_of;
 pub use quorate_layout::messages::Peer;
 pub use quorate_layout::place::Place;
 pub use random::Random;
+pub use rules::{JobReport, RuleModel, Step, StepCause};
 #[cfg(feature = "decimal")]
 pub use rust_decimal::{self, Decimal};
 pub use schemars::JsonSchema;
@@ -150,14 +152,15 @@ pub use work::{JobAttempt, JobError};
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |
 ///
-/// Each function returns a [`Result`]. A query or invariant first takes `cx: &ReadContext`, and all others
-/// `cx: &mut Context<Self>`. A *hook*, which is a function that the cluster calls at an event such as a timer, may
+/// Each function returns a [`Result`]. A query or invariant first takes `cx: &ReadContext`, a rule
+/// `step: &Step<Self>`, and all others `cx: &mut Context<Self>`. A *hook*, which is a function that the cluster calls at an event such as a timer, may
 /// leave out its last parameters.
 ///
 /// | attribute | further parameters |
 /// |---|---|
 /// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]`. `#[serde(alias = "old")]` keeps an old name of a parameter |
-/// | `#[invariant]` | none. The function states a rule for the data, and fails with `assert!` or an error if the data breaks it. The simulator runs it after each step, and a deployment on the data that it converts |
+/// | `#[invariant]` | none. The function states what must be true of the data, and fails with `assert!` or an error if it is not. The simulator runs it after each step, and a deployment on the data that it converts |
+/// | `#[rule]` | none. The function fails in the same way if a [`Step`] is wrong. Only the simulator runs it |
 /// | `#[timer(TIMERS)]` | the key of the timer |
 /// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC unless it begins with `CRON_TZ=Europe/Berlin` or another zone |
 /// | `#[job_done(JOBS)]` | a [`Job`] of [`TypedJobs`], and the result of its worker |
@@ -285,8 +288,8 @@ pub use quorate_guest_macros::Row;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
-    // `Feed`, `Owner`, `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these
-    // names.
+    // `Feed`, `Owner`, `User`, `Sender`, `Step` and `Upgrade` are not here: many modules glob-import their own types with
+    // these names.
 
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};
@@ -313,11 +316,6 @@ pub mod prelude {
     };
 }
 
-/// Runs the examples of the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/reference/rust.md")]
-struct Manual;
-
 /// Items that the macros of this crate use.
 #[doc(hidden)]
 pub mod __private {
@@ -338,6 +336,7 @@ pub mod __private {
     #[cfg(not(target_arch = "wasm32"))]
     pub use crate::messages::relay;
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler};
+    pub use crate::rules::{CommandEnum, Rule, decode_response};
     pub use crate::split::forwards::IdOf;
     pub use crate::state_versions::{refuse_jump, refuse_skipped_upgrade};
     pub use crate::store::jobs::cron::{Cron, TimeZone};

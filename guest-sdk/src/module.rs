@@ -119,6 +119,9 @@ pub trait Module: Sized + 'static {
     /// The commands, queries and errors that [`#[module]`](macro@crate::module) has found. `None` without the macro.
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;
+    /// The functions with `#[rule]`, in the order of the source.
+    #[doc(hidden)]
+    const __RULES: &'static [crate::rules::Rule<Self>] = &[];
     /// The versions of the rows in each collection of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __ROW_VERSIONS: &'static [RowVersions] = &[];

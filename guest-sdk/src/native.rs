@@ -104,28 +104,8 @@ fn call_through(
     catch(|| run(host, export, input))
 }
 
-/// Returns a context with which a test reads the collections of `M`. It has the time and the session of `input`, the
-/// input of a call.
-///
-/// # Panics
-/// If `input` violates the ABI.
-#[cfg(not(target_arch = "wasm32"))]
-pub fn read_context<'a, M: Module>(host: &'a dyn Host, input: &[u8]) -> crate::ReadContext<'a> {
-    let (header, _) = crate::wire::decode_input(input).expect("the input of a call");
-    crate::ReadContext::new::<M>(host, header)
-}
-
-/// Returns the name with which the stored keys of these timers begin.
-#[cfg(not(target_arch = "wasm32"))]
-pub fn name_of_timers<K>(timers: &crate::Timers<K>) -> &'static str {
-    timers.__declaration().name()
-}
-
 /// Runs `work` as a call of a module: a panic is returned instead of printed.
-///
-/// # Errors
-/// As [`call`].
-pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, CallAborted> {
+fn catch<T>(work: impl FnOnce() -> T) -> Result<T, CallAborted> {
     static HOOK: Once = Once::new();
 
     // `catch_unwind` does not get the location of a panic, so a hook records it.

@@ -129,6 +129,10 @@ pub(crate) enum Call<'a> {
         payload: &'a [u8],
     },
     Split(SplitCall<'a>),
+    /// The simulator lists the rules, or runs one. `rules.rs` reads the payload.
+    Rules {
+        payload: &'a [u8],
+    },
     /// A call that only newer hosts make.
     Unknown,
 }
@@ -292,6 +296,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             let step = MigrationStep { from, to, number: 0, cursor: &[], argument: &[] };
             Call::DescribeInputs { step }
         }
+        28 => Call::Rules { payload: reader.rest() },
         _ => Call::Unknown,
     };
     Some((header, call))

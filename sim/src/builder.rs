@@ -150,7 +150,7 @@ impl Builder {
         self
     }
 
-    /// Chooses whether the module's invariants run after each step, as they do by default.
+    /// Chooses whether the module's invariants and rules run after each step, as they do by default.
     ///
     /// An invariant may read all data, so turn them off in a test with many rows. At its end, call
     /// [`SimMachine::broken_invariants`].

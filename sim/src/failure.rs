@@ -216,11 +216,11 @@ pub enum Problem {
         /// The message of the invariant's panic, exception or error.
         message: String,
     },
-    /// A step has broken a rule of the test.
+    /// A step has broken a rule of the module.
     #[error("the rule {name} fails at {step}: {message}")]
     #[non_exhaustive]
     Rule {
-        /// The name that the test has given to the rule.
+        /// The name of the function, in kebab-case.
         name: String,
         /// The step, in words.
         step: String,

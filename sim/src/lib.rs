@@ -17,8 +17,7 @@
 //! [`Search`] looks for steps that break the module. [`replay()`] runs a saved call of a real cluster again.
 //!
 //! Every simulation also checks that the module is deterministic and that its payloads are encoded
-//! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]`, and the test's
-//! [rules](Sim::rule).
+//! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]` and `#[rule]`.
 //!
 //! ```
 //! use std::time::Duration;
@@ -71,7 +70,6 @@ mod notes;
 mod random;
 mod recorder;
 pub mod replay;
-mod rule;
 pub mod script;
 mod search;
 mod services;
@@ -89,14 +87,9 @@ pub use machine::{
     BrokenInvariant, Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request,
     SimMachine, SimResult,
 };
-#[doc(hidden)]
-pub use machine::{RecordedStep, Rule, StepState};
 pub use replay::replay;
 #[cfg(feature = "wasm")]
 pub use replay::replay_wasm;
-#[doc(hidden)]
-pub use rule::StepInput;
-pub use rule::{Call, Step};
 pub use search::{Bug, Search, SearchError, SearchProgress, SearchReport, UnreachedFunction};
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 #[doc(hidden)]

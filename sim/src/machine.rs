@@ -55,8 +55,7 @@ pub use clients::{End, Request};
 pub use invariants::BrokenInvariant;
 use invariants::InvariantWatch;
 pub use operator::OperatorCaller;
-use rules::Rules;
-pub use rules::{RecordedStep, Rule, StepState};
+use rules::RuleWatch;
 
 /// Replicated time before the first log entry, 2025-01-01, in microseconds since the Unix epoch.
 pub(crate) const START_US: u64 = 1_735_689_600_000_000;
@@ -189,7 +188,7 @@ pub struct SimMachine {
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
     invariants: InvariantWatch,
-    rules: Rules,
+    rules: RuleWatch,
     /// `None` if the simulation has started from a snapshot with wrong records.
     validation: Option<PacedValidation>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
@@ -277,7 +276,7 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             invariants: InvariantWatch::default(),
-            rules: Rules::default(),
+            rules: RuleWatch::default(),
             validation: Some(PacedValidation::default()),
             accepted: Vec::new(),
             upgrade_warnings: Vec::new(),

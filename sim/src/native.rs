@@ -148,14 +148,14 @@ fn decode_outcome(mut bytes: Vec<u8>, may_take_steps: bool) -> Result<ModuleRetu
 const UNIT_FUEL: u64 = 1_000_000;
 
 /// The host functions of a native module.
-pub(crate) struct ContextHost<'a> {
+struct ContextHost<'a> {
     context: RefCell<&'a mut CallContext>,
     /// Collects the module's log lines.
     notes: &'a Notes,
 }
 
 impl<'a> ContextHost<'a> {
-    pub(crate) fn new(context: &'a mut CallContext, notes: &'a Notes) -> Self {
+    fn new(context: &'a mut CallContext, notes: &'a Notes) -> Self {
         Self { context: RefCell::new(context), notes }
     }
 }

@@ -226,7 +226,6 @@ impl Runner<'_> {
             Step::Advance(step) => self.advance(&step)?,
             Step::Migrate(step) => self.dry_run_migration(&step)?,
             Step::Upgrade(step) => self.upgrade(&step)?,
-            Step::Rule(step) => self.require_rule(&step.name)?,
             Step::Snapshot(step) => self.restore(&step)?,
             Step::Seed(step) => {
                 self.machine.restart_random_numbers(step.value);
@@ -235,17 +234,6 @@ impl Runner<'_> {
         };
         self.check_new_requests()?;
         Ok(outcome)
-    }
-
-    /// A script cannot hold the code of a rule. Without the rule, it would pass although the bug is still there.
-    fn require_rule(&self, name: &str) -> StepResult {
-        if self.machine.rule_names().iter().any(|rule| rule == name) {
-            return Ok(String::new());
-        }
-        Err(StepError::new(format!(
-            "the script tests the rule {name:?}, which this simulation lacks\n  hint: run it in the test that states \
-             the rule, with `sim.run_script(script)` in Rust or `sim.runScript(script)` in TypeScript"
-        )))
     }
 
     fn create_session(&mut self, step: step::Session) -> StepResult {

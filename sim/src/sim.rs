@@ -8,7 +8,6 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
-#[cfg(feature = "wasm")]
 use std::path::Path;
 use std::time::Duration;
 
@@ -399,6 +398,15 @@ impl<M> Sim<M> {
             Ok(()) => self.activate(&code, argument),
             Err(why) => Err(Box::new(UpgradeFailed { why, sim: self })),
         }
+    }
+
+    /// Runs a script, such as that of a [`Bug`](crate::Bug). Its paths are relative to the current directory.
+    ///
+    /// # Panics
+    /// If a line of the script fails.
+    #[track_caller]
+    pub fn run_script(&mut self, script: &str) {
+        expect_sound(crate::script::run(&mut self.machine, script, Path::new("."), &mut |_| {}));
     }
 
     /// Upgrades to `code`. Consumes the simulation, because its type changes with the module.

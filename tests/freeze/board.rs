@@ -7,8 +7,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_guest::Sender;
 use quorate_guest::prelude::*;
+use quorate_guest::{Sender, Step};
 
 #[derive(Debug, Row)]
 pub struct OldCard {
@@ -80,6 +80,16 @@ impl Board {
     #[command]
     fn mail(cx: &mut Context<Self>, to: String) -> Result<u64> {
         MAILS.submit(cx, to)
+    }
+
+    #[rule]
+    fn ids_are_consecutive(step: &Step<Self>) -> Result<()> {
+        let mut last = step.model(|| Ok(MAILS.totals(step.before())?.submitted))?;
+        if let Some(BoardCommand::Mail { response: Some(id), .. }) = step.command() {
+            assert_eq!(id, *last + 1);
+        }
+        *last += step.jobs(&MAILS)?.len() as u64;
+        Ok(())
     }
 
     /// Stores 0 on a node, because no call sees what an earlier one has left in a variable.

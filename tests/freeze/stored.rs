@@ -422,7 +422,10 @@ fn shop_transcript() -> String {
     let mut sim = old.upgrade_to::<Shop>(&[]).unwrap();
     record(&mut sim, "the second version is active");
     sim.advance(Duration::from_secs(1));
-    record(&mut sim, "the rows are converted, the staged index is full, and the removed one is gone");
+    record(
+        &mut sim,
+        "the rows are converted, the staged index is full, and the removed one is gone",
+    );
     for command in [
         r#"{"place":{"customer":"ann","cents":250}}"#,
         r#"{"place":{"customer":"bob","cents":50}}"#,
@@ -481,7 +484,7 @@ fn shop_transcript() -> String {
     transcript.text + &pages
 }
 
-/// Migrates a board, yields, and ends failed jobs, under a rule and a model.
+/// Migrates a board, yields, and ends failed jobs.
 fn board_transcript() -> String {
     let mut transcript = Transcript::default();
     let mut record = |sim: &mut Sim<Board>, step: &str| {
@@ -494,18 +497,6 @@ fn board_transcript() -> String {
     old.accept_change("cards.remark");
     let mut sim = old.upgrade_to::<Board>(&[]).unwrap();
     record(&mut sim, "the migration has moved the remarks");
-    sim.rule("no event is deleted", |step| {
-        let count = |cx| board::EVENTS.iter(cx).count();
-        assert!(count(step.after()) >= count(step.before()));
-        Ok(())
-    });
-    sim.model("ids are consecutive", 0_u64, |last, step| {
-        if step.command() == Some("mail") {
-            *last += 1;
-            assert_eq!(step.response(), Some(*last));
-        }
-        Ok(())
-    });
 
     sim.post(4_u64, "new").unwrap();
     sim.sweep().unwrap();

@@ -7,10 +7,11 @@ use quorate_guest::Error;
 use quorate_sim::replay::Replay;
 use quorate_tests::release;
 
-#[path = "0.2.0/api.rs"]
+// `../build.rs` writes the copies in `OUT_DIR`, which lack the withdrawn items.
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
-#[rustfmt::skip]
-mod api;
+mod api {
+    include!(concat!(env!("OUT_DIR"), "/0.2.0/api.rs"));
+}
 
 #[path = "0.1.1"]
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
@@ -86,10 +87,11 @@ fn without_worker_time(line: &str) -> String {
 
 macro_rules! release {
     ($name:ident, $version:literal) => {
-        #[path = $version]
         #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
         mod $name {
-            pub(crate) mod stored;
+            pub(crate) mod stored {
+                include!(concat!(env!("OUT_DIR"), "/", $version, "/stored.rs"));
+            }
 
             #[test]
             fn library_stores_the_released_bytes() {

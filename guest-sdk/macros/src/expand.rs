@@ -19,8 +19,9 @@ use syn::{Ident, Path};
 use crate::field::Field;
 use crate::message::{KeyParameter, messaging, optional};
 use crate::module::{
-    Form, Function, Hook, Invariant, MigrationSpan, Module, is_named, is_unit, last_segment,
+    Check, Form, Function, Hook, MigrationSpan, Module, is_named, is_unit, last_segment,
 };
+use crate::rule;
 
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
@@ -50,6 +51,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let hooks = hooks(module);
     let exports = exports(module);
     let calls = calls_trait(module);
+    let rules = rule::table(module);
+    let command_enum = rule::command_enum(module);
     quote! {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
@@ -66,6 +69,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                     errors: #errors,
                     timers: &[#(#timers.__declaration()),*],
                 });
+            #rules
             #strict_keys
             #messaging
             type Codec = ::quorate_guest::Json;
@@ -95,6 +99,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         #exports
 
         #calls
+
+        #command_enum
     }
 }
 
@@ -213,7 +219,7 @@ fn describe(function: &Function) -> TokenStream {
 }
 
 /// Returns the description of an invariant, for the table in `__DEFINITION`.
-fn invariant(Invariant { ident, name }: &Invariant) -> TokenStream {
+fn invariant(Check { ident, name }: &Check) -> TokenStream {
     quote!(::quorate_guest::__private::Invariant {
         name: #name,
         check: |__cx| {

@@ -15,6 +15,7 @@ mod message;
 mod migration_list;
 mod module;
 mod row;
+mod rule;
 
 use proc_macro::TokenStream;
 use syn::parse_macro_input;

@@ -11,8 +11,8 @@ const NAMES: &[&str] = &[
      for_key has_session outcome query query_bytes query_stale_bytes reconnect requests requests_bytes \
      run_script session set_limits try_session upgrade upgrade_to with_call_timeout",
     "acknowledge call call_as call_bytes end payload_from_json payload_to_json query_as query_bytes \
-     rule upgrade_to_code work_on",
-    "model send_bytes",
+     upgrade_to_code work_on",
+    "send_bytes",
 ];
 
 pub(crate) fn is_library_method(name: &str, argument_count: usize) -> bool {

@@ -2,7 +2,7 @@
 //! `expand.rs` generates the code from the result.
 //!
 //! An attribute makes a function one of four things: a [`Function`] that clients call, a [`Handler`]
-//! of messages, a [`Hook`] that the cluster calls at an event, or an invariant.
+//! of messages, a [`Hook`] that the cluster calls at an event, or a [`Check`].
 //!
 //! The *state version* is the version of the module's data format. An *outbox* is a queue of messages to another
 //! service or partition. A `Sender` is a parameter that tells a function which user, if any, has called it.
@@ -67,11 +67,12 @@ pub(crate) struct Module {
     pub(crate) hooks: Vec<Hook>,
     /// The JSON that describes the migrations to the host.
     pub(crate) migration_list: String,
-    pub(crate) invariants: Vec<Invariant>,
+    pub(crate) invariants: Vec<Check>,
+    pub(crate) rules: Vec<Check>,
 }
 
-/// A function with `#[invariant]`.
-pub(crate) struct Invariant {
+/// A function with `#[invariant]` or `#[rule]`.
+pub(crate) struct Check {
     pub(crate) ident: Ident,
     /// The name in reports.
     pub(crate) name: String,
@@ -189,6 +190,7 @@ impl Module {
             hooks: Vec::new(),
             migration_list: String::new(),
             invariants: Vec::new(),
+            rules: Vec::new(),
         };
         let mut mistakes = Vec::new();
         let parsed = syn::meta::parser(|option| module.set(&option)).parse2(options);
@@ -260,8 +262,8 @@ impl Module {
             let hook = Hook::parse(kind, offered, attribute, &function.sig, &parameters)?;
             return self.add_hook(hook, attribute);
         }
-        if kind == "invariant" {
-            return self.add_invariant(&function.sig, &parameters);
+        if kind == "invariant" || kind == "rule" {
+            return self.add_check(&kind, &function.sig, &parameters);
         }
         if kind == "message" {
             return self.add_handler(Handler::parse(attribute, function, &parameters)?);
@@ -290,22 +292,34 @@ impl Module {
         Ok(())
     }
 
-    fn add_invariant(&mut self, signature: &Signature, parameters: &[&PatType]) -> Result<()> {
+    /// Adds an `invariant` or a `rule`, as `kind` says.
+    fn add_check(
+        &mut self,
+        kind: &str,
+        signature: &Signature,
+        parameters: &[&PatType],
+    ) -> Result<()> {
+        let (others, subject, parameter) = if kind == "rule" {
+            (&mut self.rules, "a rule", "step: &Step<Self>")
+        } else {
+            (&mut self.invariants, "an invariant", "cx: &ReadContext")
+        };
         if let Some(extra) = parameters.first() {
-            return Err(Error::new_spanned(extra, "an invariant gets only `cx: &ReadContext`"));
+            return Err(Error::new_spanned(extra, format!("{subject} gets only `{parameter}`")));
         }
         let result = result(signature)?;
         if !is_unit(&result) {
-            let text = "an invariant returns `Result<()>`, and fails with `assert!` or an error";
+            let text =
+                format!("{subject} returns `Result<()>`, and fails with `assert!` or an error");
             return Err(Error::new_spanned(result, text));
         }
         let ident = signature.ident.clone();
         let name = ident.unraw().to_string().to_kebab_case();
-        if let Some(other) = self.invariants.iter().find(|other| other.name == name) {
-            let text = format!("the invariant `{}` already has the name `{name}`", other.ident);
+        if let Some(other) = others.iter().find(|other| other.name == name) {
+            let text = format!("the {kind} `{}` already has the name `{name}`", other.ident);
             return Err(Error::new_spanned(ident, text));
         }
-        self.invariants.push(Invariant { ident, name });
+        others.push(Check { ident, name });
         Ok(())
     }
 
@@ -540,9 +554,9 @@ fn has_arguments(attribute: &Attribute) -> bool {
 /// Returns true for an attribute that `#[module]` defines.
 pub(crate) fn is_ours(attribute: &Attribute) -> bool {
     let name = text_of(attribute.path());
-    // `#[invariant(condition)]` belongs to the crate `contracts`.
-    let is_invariant = name == "invariant" && !has_arguments(attribute);
-    is_invariant
+    // With arguments, these belong to other crates, such as `#[invariant(condition)]` of `contracts`.
+    let is_check = (name == "invariant" || name == "rule") && !has_arguments(attribute);
+    is_check
         || ["command", "query", "message"].contains(&name.as_str())
         || HOOKS.iter().any(|(hook, _)| *hook == name)
 }
@@ -609,27 +623,30 @@ fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<
         FnArg::Typed(parameter) => Some(parameter),
         FnArg::Receiver(_) => None,
     });
-    let only_reads = matches!(kind, "query" | "invariant");
     let text = match kind {
         "query" => "a query only reads, so its first parameter is `cx: &ReadContext`",
         "invariant" => "an invariant only reads, so its parameter is `cx: &ReadContext`",
+        "rule" => "the parameter of a rule is `step: &quorate_guest::Step<Self>`",
         _ => "the first parameter must be `cx: &mut Context<Self>`",
     };
     let Some(context) = parameters.next() else {
         return Err(Error::new_spanned(&signature.ident, text));
     };
     let ty = ungrouped(&context.ty);
-    let is_right_context = if only_reads { is_read_context(ty) } else { is_mutable_context(ty) };
+    let is_right_context = match kind {
+        "query" | "invariant" => is_shared_reference_to(ty, "ReadContext"),
+        "rule" => is_shared_reference_to(ty, "Step"),
+        _ => is_mutable_context(ty),
+    };
     if !is_right_context {
         return Err(Error::new_spanned(ty, text));
     }
     Ok(parameters.collect())
 }
 
-/// Returns true for `&ReadContext`.
-fn is_read_context(ty: &Type) -> bool {
+fn is_shared_reference_to(ty: &Type, name: &str) -> bool {
     let Type::Reference(reference) = ty else { return false };
-    reference.mutability.is_none() && is_named(&reference.elem, "ReadContext")
+    reference.mutability.is_none() && is_named(&reference.elem, name)
 }
 
 /// Returns true for `&mut Context<..>`.

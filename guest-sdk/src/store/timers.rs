@@ -120,6 +120,11 @@ impl<K> Timers<K> {
 }
 
 impl<K: Key> Timers<K> {
+    /// Decodes the stored key of a timer, if it is one of these.
+    pub(crate) fn key_in(&self, stored: &[u8]) -> Option<K> {
+        self.names().find(|name| name.strip(stored).is_some())?.try_decode_key(stored)
+    }
+
     /// Sets a timer for the time `due`. Replaces the timer with the same key.
     ///
     /// If the name and the encoded key have more than 255 bytes together, the operation fails with

@@ -132,7 +132,7 @@ export class Calls {
   }
 
   /** Decodes a call for which the runtime's fast path has given up, or throws a refusal that explains the mistake. */
-  private decode(offset: number): Call {
+  decode(offset: number): Call {
     const json = inputJson(this.kind, offset);
     if (this.unnamed) return [this.unnamed, this.decodeArguments(this.unnamed, json)];
     const name = calledName(json);

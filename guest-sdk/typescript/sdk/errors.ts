@@ -150,6 +150,29 @@ export function defineError<F extends Fields = Record<never, never>>(
   return declare(registry.errors, Defined, "an error") as DefinedError<ObjectOf<F>>;
 }
 
+/**
+ * Rebuilds an error of `defineError` with its class, from the payload that a client gets. `parse` returns the JSON of that
+ * payload. The result is `undefined` for any other error.
+ */
+export function namedRefusal(
+  errors: readonly ErrorClass[],
+  code: number,
+  payload: string,
+  parse: (payload: string) => unknown,
+): Refusal | undefined {
+  const Defined = errors.findLast(({ definition }) => definition.code === code);
+  if (!Defined) return undefined;
+  // The payload is JSON with the name and the fields. From a hook such as `sessionCreated`, it is only the message.
+  if (!payload.startsWith(`{"error":"${Defined.definition.name}",`)) {
+    const refusal = Object.assign(new Refusal(code, payload), { name: Defined.definition.name });
+    return Object.setPrototypeOf(refusal, Defined.prototype);
+  }
+  const json = parse(payload) as { message: string; fields: unknown };
+  const fields = Defined.definition.fields.read(json.fields);
+  if (fields === BAD) return undefined;
+  return Object.assign(Reflect.construct(Defined, [fields]) as Refusal, { message: json.message });
+}
+
 export function malformedPayload(what: string, reason: string): Refusal {
   return new Refusal(Refusal.MALFORMED_PAYLOAD, `malformed ${what}: ${reason}`);
 }

@@ -4,15 +4,17 @@
 // input, calls the module, and returns an *outcome*. Its first byte is 0 for a success, 1 for a refusal (an application
 // error), or 2 for work that continues in another step. The response, the error or the cursor follows.
 
-import { toText, toUuid } from "./bytes.ts";
+import { toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
 import { Context, ReadContext, synchronous, type User } from "./context.ts";
-import { malformedPayload, refused } from "./errors.ts";
+import { refused } from "./errors.ts";
+import { Input, Tag } from "./input.ts";
 import { withInvariants } from "./invariants.ts";
 import { isolatedHandler } from "./isolation.ts";
-import type { Module, SessionEnd } from "./module.ts";
+import type { Module } from "./module.ts";
 import { convertPayload, PayloadKind } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
+import { ruleRunner } from "./rules.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { adopt } from "./split/adoption.ts";
 import { describeSplit } from "./split/check.ts";
@@ -33,87 +35,11 @@ import { runStep } from "./store/migration.ts";
 import * as sessions from "./store/session-hooks.ts";
 import { fireTimer } from "./store/timers.ts";
 
-/** The reasons for the end of a session, by their number in the input. */
-const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
-
 /** The host sets this bit in the flags if a description of the indexes precedes the argument of a migration. */
 const FLAG_DESCRIPTION = 4;
 
 /** The response of a migration that leaves the data as it is. */
 const UNCHANGED = "unchanged";
-
-/** The tags that an export must tell apart. docs/internals/module-abi.md, "Input", has the fields of each. */
-const Tag = {
-  command: 1,
-  sessionCreated: 2,
-  sessionExpired: 3,
-  acknowledged: 4,
-  timer: 5,
-  migrationStep: 9,
-  /** After a deployment: this session exists, but the module's data may lack it. */
-  sessionExists: 12,
-  /** After a deployment: the module's data has this session, but it has ended. */
-  sessionGone: 13,
-  /** Tell the next version of the module which indexes this one keeps. */
-  describeIndexes: 15,
-  /** List the collections with their types, for the check before a deployment. */
-  describeTypes: 16,
-  /** Decode values and encode them again. The input begins with the position of their collection in that list. */
-  rewriteValues: 17,
-  /** Show a key as text. The input begins with the position of its collection, as for `rewriteValues`. */
-  showKey: 18,
-  /** Report to operators which tables still upgrade their rows or fill an index. */
-  describeBackgroundWork: 19,
-  /** An operator corrects a row, or has a failed job tried again. */
-  correction: 21,
-  /** The three calls with which the host divides the data between two partitions (split/declarations.ts). */
-  describeSplit: 22,
-  findOwners: 23,
-  adopt: 24,
-  /** Check some rows of a table, and list their index entries. */
-  listEntries: 25,
-  /** Follows a `sessionExists` that has trapped. */
-  sessionExistsUnchecked: 26,
-  /** List the collections that a migration converts, with their old types. */
-  describeInputs: 27,
-} as const;
-
-/** Reads the fields of the input in order. */
-class Input {
-  offset = 0;
-
-  /** Reads an unsigned integer of `width` bytes. */
-  integer(width: number): number {
-    return Number(host.fromLittleEndian(this.take(width), 0, width));
-  }
-
-  /** Reads a length, and then that many bytes. */
-  bytes(): Bytes {
-    return this.take(this.integer(4));
-  }
-
-  /** Reads a count, and then that many names with their values. */
-  capabilities(): sessions.CapabilityList {
-    const text = () => host.fromUtf8(this.bytes());
-    return Array.from({ length: this.integer(4) }, () => [text(), text()]);
-  }
-
-  rest(): Bytes {
-    return host.input(this.offset);
-  }
-
-  /** Reads the rest as the argument of `init` or of a migration. */
-  argument(): string {
-    const text = toText(this.rest());
-    if (text === undefined) throw malformedPayload("argument", "expected UTF-8");
-    return text;
-  }
-
-  private take(length: number): Bytes {
-    this.offset += length;
-    return host.input(this.offset - length, length);
-  }
-}
 
 /**
  * Makes the handler for an export that the cluster calls by itself, not for a client. A node shows errors as text, so
@@ -174,7 +100,7 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
       return "";
     }
     case Tag.sessionExpired: {
-      const reason = SESSION_ENDS[input.integer(1)] ?? "other";
+      const reason = input.sessionEnd();
       const runExpiredHook = () => {
         synchronous(module.sessionExpired?.(cx, toUuid(id), reason, sessions.byName(input.capabilities())));
       };
@@ -251,7 +177,11 @@ export function exportsOf(
 ): QuorateRegistration["exports"] {
   const cx = Object.freeze(new Context());
   const readContext = Object.freeze(new ReadContext());
-  const otherEvent = hook((tag) => `\0${runEvent(module, versions, cx, tag, new Input())}`);
+  const runRules = ruleRunner(module, commands);
+  const otherEvent = hook((tag) => {
+    const input = new Input();
+    return `\0${tag === Tag.rules ? runRules(input) : runEvent(module, versions, cx, tag, input)}`;
+  });
   const timer = firedTimer(cx);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {

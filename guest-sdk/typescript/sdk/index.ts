@@ -10,6 +10,8 @@ export type { Peer } from "./messages/records.ts";
 export { type Capabilities, defineModule, type SessionEnd } from "./module.ts";
 export type { Place } from "./place.ts";
 export { type Requests, requests } from "./requests.ts";
+export type { State } from "./rules/state.ts";
+export type { Step, StepCall } from "./rules.ts";
 export { type Owner, ownerOf, plainKey } from "./split/declarations.ts";
 export { type Feed, type FeedKey, type FeedOptions, feed } from "./store/feed.ts";
 export { type Item, item } from "./store/item.ts";

@@ -7,7 +7,7 @@ import { inputJson } from "./payloads.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { kebabCase } from "./types/object.ts";
 
-/** A rule for the data. The function throws if the data breaks the rule. */
+/** The function throws if the data is wrong. */
 export type Invariant = (cx: ReadContext) => NoResult;
 
 const QUERY_NAME = "quorate.invariants";
@@ -15,11 +15,11 @@ const QUERY_START = `{"${QUERY_NAME}":`;
 
 /** Returns the handler of `quorate_query`, which passes all other queries to `runQuery`. */
 export function withInvariants(
-  declared: Record<string, Invariant> = {},
+  declared: Record<string, Invariant> | undefined,
   cx: ReadContext,
   runQuery: () => Bytes,
 ): () => Bytes {
-  const invariants = byName(declared);
+  const invariants = byKebabName("invariant", declared);
   if (invariants.size === 0) return runQuery;
   return () => {
     if (!host.input(0).startsWith(QUERY_START)) return runQuery();
@@ -39,13 +39,14 @@ export function withInvariants(
   };
 }
 
-function byName(declared: Record<string, Invariant>): Map<string, Invariant> {
-  const invariants = new Map<string, Invariant>();
-  for (const [key, invariant] of Object.entries(declared)) {
+/** Returns the invariants or rules by their names in reports. */
+export function byKebabName<F>(kind: "invariant" | "rule", declared: Record<string, F> = {}): Map<string, F> {
+  const checks = new Map<string, F>();
+  for (const [key, check] of Object.entries(declared)) {
     const name = kebabCase(key);
-    if (typeof invariant !== "function") throw new TypeError(`the invariant ${key} must be a function`);
-    if (invariants.has(name)) throw new TypeError(`more than one invariant has the name ${name}`);
-    invariants.set(name, invariant);
+    if (typeof check !== "function") throw new TypeError(`the ${kind} ${key} must be a function`);
+    if (checks.has(name)) throw new TypeError(`more than one ${kind} has the name ${name}`);
+    checks.set(name, check);
   }
-  return invariants;
+  return checks;
 }

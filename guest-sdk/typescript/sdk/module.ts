@@ -6,6 +6,7 @@ import type { ModuleFunction } from "./functions.ts";
 import type { Invariant } from "./invariants.ts";
 import type { MessageHandler } from "./messages/inbox.ts";
 import { registry } from "./registry.ts";
+import type { Rule } from "./rules.ts";
 import type { Migration } from "./store/migration.ts";
 
 export type Commands = Record<string, ModuleFunction<"command">>;
@@ -20,10 +21,12 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   commands?: C;
   queries?: Q;
   /**
-   * Rules for the data. Each function throws if the data breaks its rule. The simulator runs them after each step, and
-   * a deployment on the data that it converts.
+   * Functions that throw if the data is wrong. The simulator runs them after each step, and a deployment on the data
+   * that it converts.
    */
   invariants?: Record<string, Invariant>;
+  /** Functions that throw if a step is wrong. They see its call, and the data before and after it. Only the simulator runs them. */
+  rules?: Record<string, Rule<NoInfer<C>>>;
   /** The messages that the module accepts from other services and partitions. */
   messages?: Record<string, MessageHandler>;
   /** The only client that may carry messages between services, on a cluster with identities. By default `relay`. */
@@ -58,7 +61,9 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
 }
 
 export interface Module<C extends Commands = Commands, Q extends Queries = Queries>
-  extends ModuleDefinition<C, Q> {
+  extends Omit<ModuleDefinition<C, Q>, "rules"> {
+  // biome-ignore lint/suspicious/noExplicitAny: with `C` here, a module with certain commands would not be a `Module`.
+  rules?: Record<string, Rule<any>>;
   /**
    * The errors that were declared before the module. The list is a copy, because a test may import further modules,
    * which declare their errors in the same registry.

@@ -4,7 +4,7 @@ import type { Context } from "./context.ts";
 import { declare, registry } from "./registry.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { emit } from "./store/store.ts";
-import { object } from "./types/object.ts";
+import { isObject, object } from "./types/object.ts";
 import { uuid } from "./types/scalars.ts";
 import { type AnyType, encodeJson } from "./types/type.ts";
 
@@ -39,6 +39,21 @@ export class Requests<T> {
     );
     if (sessions.length > 0) sendRequest(sessions, payload);
   }
+}
+
+/** The module's declaration of some requests, or of jobs that it sends as requests. */
+export type RequestKind<T> = Requests<T> | { requests: Requests<T> };
+
+/** Reads the JSON of a request with `decode`. The result is empty for a request of another kind. */
+export function requestOfKind<T>(
+  kind: RequestKind<T>,
+  json: unknown,
+  decode: (type: AnyType, json: unknown) => unknown,
+): T[] {
+  // In a module with several kinds, a request is `{"VARIANT": request}`.
+  const { variant, payload: type } = "requests" in kind ? kind.requests : kind;
+  if (variant === undefined) return [decode(type, json) as T];
+  return isObject(json) && variant in json ? [(decode(type, json) as Record<string, T>)[variant] as T] : [];
 }
 
 export function sendRequest(sessions: readonly string[], payload: Bytes): void {

@@ -9,16 +9,14 @@
 
 import { fromHex } from "./bytes.ts";
 import { Calls } from "./calls.ts";
-import type { NoResult } from "./functions.ts";
 import type { Commands, Module, Queries } from "./module.ts";
-import { Requests } from "./requests.ts";
+import { type RequestKind, Requests, requestOfKind } from "./requests.ts";
 import { type TypedJobs, WORK_ON } from "./store/jobs/typed-jobs.ts";
 import { failureOf, SimulationError } from "./test/failures.ts";
-import { hyphenated } from "./test/host.ts";
-import { type Methods, methods } from "./test/methods.ts";
+import { parse } from "./test/json.ts";
+import { decode, type Methods, methods } from "./test/methods.ts";
 import { Operator } from "./test/operator.ts";
 import { type LogLine, pathOf, send } from "./test/process.ts";
-import { pack, register, requestOfKind, type Step } from "./test/rules.ts";
 import { attempt, type JobAttempt } from "./test/work.ts";
 import type { Json } from "./types/containers.ts";
 import { t } from "./types/t.ts";
@@ -34,9 +32,7 @@ export {
 } from "./test/cluster.ts";
 export { ClusterError, SimulationError, Trap } from "./test/failures.ts";
 export { type ReplayOutcome, replay } from "./test/replay.ts";
-export type { Call, Step } from "./test/rules.ts";
 export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
-export type { State } from "./test/state.ts";
 export type { JobAttempt, LogLine };
 
 export interface ModuleOptions {
@@ -56,7 +52,7 @@ export interface SimulationOptions extends ModuleOptions {
   seed?: number;
   /** The time at the start, in milliseconds since 1970. */
   time?: number;
-  /** `false` keeps the invariants from running after each step, which is slow with many rows. */
+  /** `false` keeps the invariants and rules from running after each step, which is slow with many rows. */
   invariants?: boolean;
 }
 
@@ -79,7 +75,7 @@ export interface SearchOptions {
 export interface SearchReport {
   /** The last error of each function that no call has got through. */
   neverSucceeded: Record<string, string | null>;
-  /** The timers, schedules and hooks that never ran, such as `timer reminders`. */
+  /** The timers, schedules and reports of workers that never ran, such as `timer reminders`. */
   neverRan: string[];
   /** The number of steps that were tried. */
   steps: number;
@@ -175,19 +171,19 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
   constructor(module: Module<C, Q>, cluster: Cluster, session: string) {
     super(module, cluster, { session });
     this.hexId = session;
-    this.id = hyphenated(session);
+    this.id = session.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
 
   /**
    * Returns the new jobs or requests of one kind, oldest first. Also acknowledges them, up to the first request of
    * another kind that no `receive` has returned yet. `kind` is the module's declaration of these requests or jobs.
    */
-  async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
+  async receive<T>(kind: RequestKind<T>): Promise<T[]> {
     const pending = (await this.step({ step: "requests", session: this.hexId })) as PendingRequest[];
     const requests: T[] = [];
     for (const { id, payload } of pending) {
       if (this.received.has(id)) continue;
-      for (const request of requestOfKind(kind, payload)) {
+      for (const request of requestOfKind(kind, parse(payload), decode)) {
         this.received.add(id);
         requests.push(request);
       }
@@ -306,8 +302,8 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
   }
 
   /**
-   * Takes random steps on copies of this simulation. Fails with a short script if some steps break an invariant, throw
-   * an exception, or make a hook or the upgrade fail.
+   * Takes random steps on copies of this simulation. Fails with a short script if some steps break an invariant or a
+   * rule, throw an exception, or make a hook or the upgrade fail.
    */
   async search({ upgrade, ...options }: SearchOptions = {}): Promise<SearchReport> {
     const next = upgrade && { upgrade: pathOf(upgrade), argument: upgrade.argument };
@@ -323,28 +319,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return { neverSucceeded: report["never-succeeded"], neverRan: report["never-ran"], steps, text };
   }
 
-  /**
-   * Checks a rule after each later `Step` of the module, also in a search and after an upgrade. The rule fails by
-   * throwing, and the step then fails as if it had broken an invariant. It replaces an earlier rule with the same name.
-   */
-  async rule(name: string, check: (step: Step<C>) => NoResult): Promise<void> {
-    await this.step({ step: "rule", name, id: register(this.module, (_, step) => check(step)) });
-  }
-
-  /**
-   * Like `rule`, for a rule with a state of its own, such as a reference model. `check` changes a copy of `model` in
-   * place. A search goes back to earlier copies, so keep all that `check` remembers there, as plain data: objects,
-   * arrays, maps and sets, but no functions or instances of your own classes.
-   */
-  async model<S extends object>(
-    name: string,
-    model: S,
-    check: (model: S, step: Step<C>) => NoResult,
-  ): Promise<void> {
-    await this.step({ step: "rule", name, id: register(this.module, check), model: pack(model) });
-  }
-
-  /** Runs a script, such as that of a bug, with the rules of this simulation. Fails if one of its lines fails. */
+  /** Runs a script, such as that of a bug. Fails if one of its lines fails. */
   async runScript(script: string): Promise<void> {
     await this.step({ step: "script", script });
   }

@@ -44,6 +44,8 @@ pub mod tag {
     pub const LIST_ENTRIES: u8 = 25;
     /// Follows a [`SESSION_EXISTS`] that has failed. The module then runs none of its author's hooks.
     pub const SESSION_EXISTS_UNCHECKED: u8 = 26;
+    /// Lists or runs the module's rules. Only the simulator sends this.
+    pub const RULES: u8 = 28;
 }
 
 /// Returns the tag of an input, and the fields after its header.

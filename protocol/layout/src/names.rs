@@ -63,3 +63,7 @@ pub const CONFIRMS_CAPABILITY: &str = "work-confirms";
 
 /// A live query reads this key to tell the node that its answer depends on the time.
 pub const TIME_KEY: &[u8] = b"quorate.time\0";
+/// A rule reads this key to make its later reads see the state before the step (sim/src/machine/rules.rs).
+pub const BEFORE_STEP_KEY: &[u8] = b"quorate.before\0";
+/// The same for the state after the step.
+pub const AFTER_STEP_KEY: &[u8] = b"quorate.after\0";

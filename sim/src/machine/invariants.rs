@@ -14,7 +14,8 @@ use crate::failure::Problem;
 /// The state of the check of invariants.
 #[derive(Debug, Clone, Default)]
 pub(super) struct InvariantWatch {
-    is_off: bool,
+    /// Also turns the rules off.
+    pub(super) is_off: bool,
     /// True if the invariants do not run after a command or timer that has changed nothing.
     pub(super) skips_idle_steps: bool,
     /// The invariants of each module that has been active.

@@ -1,46 +1,62 @@
-//! Divides each log entry into *steps*, one for each call of the module, and passes them to the rules of the test.
+//! Divides each log entry into *steps*, one for each call of the module, and runs the module's rules on them.
 //!
-//! The states before and after a step are views on the state before the entry. So a step copies no data.
+//! The library runs a rule at `quorate_apply` with the tag 28, which no node sends. Without further input, it returns the
+//! names of the rules as a JSON array. Any other outcome means that there are none. A check has the header of its step,
+//! and these fields (docs/internals/module-abi.md has the notation):
+//!
+//! ```text
+//! rule u32                                      the position in the list of names
+//! model bytes                                   the response of the rule's last check, or empty
+//! is_refused u8, code u32, payload bytes        the step's response, or its application error
+//! count u32, (session 16 bytes, payload bytes)  the requests that the step has sent
+//! has_user u8, input                            the whole input of the step, with its header
+//! ```
+//!
+//! A success means that the rule holds. The call can only read, and sees the state after the step. Reading
+//! [`BEFORE_STEP_KEY`] or [`AFTER_STEP_KEY`] selects the state for its later reads. Both states are views on the state before
+//! the entry, so a step copies no data.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_core::context::{Access, CallContext, Effect, MODULE_DATA};
 use quorate_core::entry::Operation;
 use quorate_core::key::Key;
-use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Trap};
+use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _, Trap};
+use quorate_core::module_input::{CallHeader, HEADER_BYTES, tag};
 use quorate_core::overlay::Overlay;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_core::{keys, query};
-use quorate_guest::SessionId;
+use quorate_core::{keys, query, split};
+use quorate_layout::names::{AFTER_STEP_KEY, BEFORE_STEP_KEY};
+use quorate_protocol::SessionId;
 use quorate_upgrade::WrittenView;
 
-use super::clients::{guest_id, protocol_id};
-use super::users::for_user;
-use super::{AppliedOperation, SimMachine, failure_of};
+use super::{AppliedOperation, SimMachine};
 use crate::divergence;
 use crate::failure::{Failure, Problem};
 use crate::recorder::RecordedCall;
-use crate::rule::{Call, StepInput};
+use crate::sim::expect_sound;
 
-/// A rule about a step, with any state of its own. Tests use [`Sim::rule`](crate::Sim::rule) instead.
-#[doc(hidden)]
-pub trait Rule: Send + Sync {
-    /// Fails with a message if the step breaks the rule.
-    fn check(&mut self, step: &RecordedStep<'_>) -> Result<(), String>;
+const LIST_FUEL: u64 = 100_000_000;
+/// Enough for some seconds.
+const CHECK_FUEL: u64 = 4_000_000_000;
+/// The position of the session in the header of an input.
+const SESSION_OFFSET: usize = 36;
 
-    /// Returns an independent copy, for a copy of the simulation.
-    fn fork(&self) -> Box<dyn Rule>;
+/// The state of the check of rules.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RuleWatch {
+    /// The rules of each module that has taken a step.
+    names: BTreeMap<ModuleHash, Arc<[String]>>,
+    /// By the name of the rule. Only its library knows the format of a model.
+    models: BTreeMap<String, Arc<[u8]>>,
 }
 
-/// The rules of a simulation, by their names.
-#[derive(Default)]
-pub(super) struct Rules(BTreeMap<String, Box<dyn Rule>>);
-
-impl Clone for Rules {
-    fn clone(&self) -> Self {
-        Self(self.0.iter().map(|(name, rule)| (name.clone(), rule.fork())).collect())
+impl RuleWatch {
+    /// Lets all models start again, because the data changes without a step.
+    pub(super) fn forget_models(&mut self) {
+        self.models.clear();
     }
 }
 
@@ -63,114 +79,21 @@ impl BrokenRule {
     }
 }
 
-/// A step whose payloads are bytes.
-#[doc(hidden)]
-pub struct RecordedStep<'a> {
-    pub input: StepInput<'a>,
-    /// The name of the authenticated client whose session the step belongs to.
-    pub caller: Option<String>,
-    /// The response, which is empty for a timer or hook.
-    pub result: Result<&'a [u8], Failure>,
-    pub before: StepState,
-    pub after: StepState,
-    recorded: &'a RecordedCall,
-}
-
-impl fmt::Debug for RecordedStep<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Step").field("call", &self.input.call).finish_non_exhaustive()
-    }
-}
-
-impl RecordedStep<'_> {
-    /// Returns the requests that the step has sent, in order. A cluster drops those to a session that has ended.
-    pub fn requests(&self) -> Result<Vec<(SessionId, &[u8])>, Fault> {
-        let mut requests = Vec::new();
-        let effects = if self.result.is_ok() { self.recorded.effects.as_slice() } else { &[] };
-        for effect in effects {
-            let Effect::Request { sessions, payload } = effect else { continue };
-            for session in sessions.iter().copied().map(SessionId::from_bytes) {
-                if self.after.has_session(session)? {
-                    requests.push((session, &**payload));
-                }
-            }
-        }
-        Ok(requests)
-    }
-
-    /// Returns the keys that the step has written, with `None` for a deletion.
-    pub fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let writes = self.recorded.writes.iter().filter(|_| self.result.is_ok());
-        writes.map(|(key, value)| (key.as_slice(), value.as_deref()))
-    }
-
-    /// Returns the input with which the host has called the module.
-    pub(crate) fn encoded_input(&self) -> &[u8] {
-        &self.recorded.input
-    }
-}
-
-/// The state before or after a step.
-#[doc(hidden)]
-#[derive(Debug, Clone)]
-pub struct StepState(Arc<dyn StateView>);
-
-impl StepState {
-    /// Visits all keys and values of the module, in order.
-    pub fn for_each_row(&self, visit: &mut dyn FnMut(&[u8], &Value)) -> Result<(), Fault> {
-        let end = [MODULE_DATA + 1];
-        self.0.scan(&[MODULE_DATA], Some(&end), Order::Ascending, &mut |key, value| {
-            visit(&key[1..], value);
-            Visit::More
-        })
-    }
-
-    /// Returns the sessions that have begun and not ended.
-    pub fn sessions(&self) -> Result<Vec<SessionId>, Fault> {
-        let mut sessions = Vec::new();
-        let (start, end) = keys::profiles();
-        self.0.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
-            sessions.extend(keys::session_of_profile(key).map(guest_id));
-            Visit::More
-        })?;
-        Ok(sessions)
-    }
-
-    pub(crate) fn read_only_context(&self) -> CallContext {
-        CallContext::new(Arc::clone(&self.0), Access::Reads, ModuleLimits::default())
-    }
-
-    fn has_session(&self, session: SessionId) -> Result<bool, Fault> {
-        Ok(self.0.get(&keys::profile(protocol_id(session)))?.is_some())
-    }
-
-    fn client_of(&self, session: SessionId) -> Option<String> {
-        self.read_only_context().session_client(protocol_id(session)).ok()?
-    }
-
-    /// Returns the state after a step that is not the last of its entry. `core` builds only the state after the last.
-    fn after(&self, step: &RecordedStep<'_>) -> Self {
-        let mut writes = Overlay::new();
-        for (key, value) in step.writes() {
-            writes.write(Key::join(&[MODULE_DATA], key), value.map(Value::from));
-        }
-        if let (Call::SessionEnded { .. }, Some(session)) = (&step.input.call, step.input.session) {
-            writes.delete(keys::profile(protocol_id(session)));
-        }
-        Self(Arc::new(WrittenView { base: Arc::clone(&self.0), writes }))
-    }
-}
-
 impl SimMachine {
-    /// Adds a rule, or replaces the one with the same name.
-    #[doc(hidden)]
-    pub fn add_rule(&mut self, name: &str, rule: Box<dyn Rule>) {
-        self.rules.0.insert(name.to_owned(), rule);
+    /// Returns the names of the active module's rules, in the order of its source.
+    ///
+    /// # Panics
+    /// If the simulated data is damaged.
+    pub fn rule_names(&self) -> Vec<String> {
+        expect_sound(self.list_rules())
     }
 
-    /// Returns the names of the [rules](crate::Sim::rule), in alphabetical order.
-    pub fn rule_names(&self) -> Vec<String> {
-        self.rules.0.keys().cloned().collect()
+    pub(crate) fn list_rules(&self) -> Result<Vec<String>, Problem> {
+        let input = CallHeader::default().input(tag::RULES, |_| {});
+        Ok(match self.call_rules(self.state_of_module()?, &input, LIST_FUEL)?.outcome {
+            Ok(ModuleReturn::Success(json)) => serde_json::from_slice(&json).unwrap_or_default(),
+            _ => Vec::new(),
+        })
     }
 
     /// Passes the steps of an entry to all rules, before the entry is committed. Returns the first rule that breaks.
@@ -180,75 +103,206 @@ impl SimMachine {
         operation: &Operation,
         applied: &AppliedOperation,
     ) -> Result<Option<BrokenRule>, Problem> {
-        if self.rules.0.is_empty() || !self.ends_a_step(operation)? {
+        // During a split, a cluster may have only a part of its data.
+        if self.invariants.is_off || split::current(&*self.state)?.is_some() {
+            self.rules.forget_models();
             return Ok(None);
         }
-        let calls = steps_among(&applied.calls);
-        let count = calls.len();
-        let mut state = StepState(self.state_of_module()?);
+        let steps = Vec::from_iter(applied.calls.iter().filter(|call| self.is_step(call)));
+        if steps.is_empty() || !self.ends_a_step(operation)? {
+            return Ok(None);
+        }
+        let names = self.cached_rule_names()?;
+        self.rules.models.retain(|name, _| names.contains(name));
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let mut before = self.state_of_module()?;
         let mut broken = None;
-        for (position, (recorded, input)) in calls.into_iter().enumerate() {
-            let mut step = RecordedStep {
-                input,
-                caller: None,
-                result: self.result_of(recorded),
-                before: state.clone(),
-                after: state.clone(),
-                recorded,
+        for (position, step) in steps.iter().enumerate() {
+            let after = if position + 1 == steps.len() {
+                self.state_after_entry(applied)?
+            } else {
+                state_after_step(&before, step)
             };
-            let is_last = position + 1 == count;
-            state = if is_last { self.state_after(applied)? } else { state.after(&step) };
-            step.after = state.clone();
-            if let Some(session) = step.input.session {
-                step.caller = step.before.client_of(session).or_else(|| state.client_of(session));
-            }
-            for (name, rule) in &mut self.rules.0 {
-                if let Err(message) = rule.check(&step) {
-                    let later_hook =
-                        if position == 0 { None } else { Some(divergence::name(recorded)) };
-                    broken.get_or_insert_with(|| BrokenRule {
-                        name: name.clone(),
-                        message,
-                        later_hook,
-                    });
+            for (rule, name) in (0..).zip(names.iter()) {
+                // A rule that fails returns no model, and starts a new one at the next step.
+                let model = self.rules.models.remove(name).unwrap_or_default();
+                let states = Arc::new(StepStates::new(&before, &after));
+                let call = self.call_rules(states, &check_input(rule, &model, step), CHECK_FUEL)?;
+                match model_or_message(&call) {
+                    Ok(model) => drop(self.rules.models.insert(name.clone(), model.into())),
+                    Err(message) => {
+                        let later_hook =
+                            if position == 0 { None } else { Some(divergence::name(step)) };
+                        broken.get_or_insert_with(|| BrokenRule {
+                            name: name.clone(),
+                            message,
+                            later_hook,
+                        });
+                    }
                 }
             }
+            before = after;
         }
         Ok(broken)
     }
 
-    fn state_after(&self, operation: &AppliedOperation) -> Result<StepState, Fault> {
+    fn cached_rule_names(&mut self) -> Result<Arc<[String]>, Problem> {
+        let module = self.active()?.hash;
+        if !self.rules.names.contains_key(&module) {
+            let names = self.list_rules()?;
+            self.rules.names.insert(module, names.into());
+        }
+        Ok(Arc::clone(&self.rules.names[&module]))
+    }
+
+    /// Returns false for a part of a deployment or a split, and for a call that has trapped.
+    fn is_step(&self, call: &RecordedCall) -> bool {
+        let (Ok(ModuleReturn::Success(payload))
+        | Ok(ModuleReturn::ApplicationError { payload, .. })) = &call.outcome
+        else {
+            return false;
+        };
+        // `core` applies this limit after the call has been recorded.
+        payload.len() as u64 <= self.limits.module.response_bytes_max
+            && matches!(call.export, Export::Apply | Export::UserCommand)
+            && matches!(call.tag, Some(tag::COMMAND..=tag::TIMER | tag::CORRECTION))
+    }
+
+    /// The fuel and the log lines of this call belong to no step of the test.
+    fn call_rules(
+        &self,
+        state: Arc<dyn StateView>,
+        input: &[u8],
+        fuel: u64,
+    ) -> Result<RecordedCall, Problem> {
+        let module = self.active()?.hash;
+        let recorder = self.first_run();
+        let modules = recorder.modules();
+        if !modules.is_loaded(module) {
+            query::load_module(&*self.state, &modules, module)?;
+        }
+        let limits = &self.limits.module;
+        let mut context = CallContext::new(state, Access::Reads, limits.clone());
+        modules.instantiate(module, limits)?.call(Export::Apply, input, fuel, &mut context)?;
+        Ok(recorder.take().pop().expect("one call was made"))
+    }
+
+    fn state_after_entry(&self, entry: &AppliedOperation) -> Result<Arc<dyn StateView>, Fault> {
         let mut writes = Overlay::new();
-        for (key, value) in &operation.applied.writes {
+        for (key, value) in &entry.applied.writes {
             writes.write(key.clone(), value.clone());
         }
         let base = Arc::clone(&self.state) as Arc<dyn StateView>;
-        Ok(StepState(query::visible_state(Arc::new(WrittenView { base, writes }))?))
-    }
-
-    /// Returns the result of a call as its sender gets it.
-    fn result_of<'a>(&self, call: &'a RecordedCall) -> Result<&'a [u8], Failure> {
-        let payload: &[u8] = match &call.outcome {
-            Ok(ModuleReturn::Success(payload) | ModuleReturn::ApplicationError { payload, .. }) => {
-                payload
-            }
-            Ok(ModuleReturn::NextStep(_)) | Err(_) => &[],
-        };
-        // `core` applies this limit after the call has been recorded.
-        if payload.len() as u64 > self.limits.module.response_bytes_max {
-            return Err(Failure::of_trap(Trap::ResponseLimit, None));
-        }
-        match failure_of(call) {
-            Some(failure) if call.export == Export::UserCommand => Err(for_user(failure)),
-            Some(failure) => Err(failure),
-            None => Ok(payload),
-        }
+        query::visible_state(Arc::new(WrittenView { base, writes }))
     }
 }
 
-fn steps_among(calls: &[RecordedCall]) -> Vec<(&RecordedCall, StepInput<'_>)> {
-    calls
-        .iter()
-        .filter_map(|call| Some((call, StepInput::decode(call.export, &call.input)?)))
-        .collect()
+/// Returns the state after a step that is not the last of its entry. `core` builds only the state after the last.
+fn state_after_step(before: &Arc<dyn StateView>, step: &RecordedCall) -> Arc<dyn StateView> {
+    let mut writes = Overlay::new();
+    if matches!(step.outcome, Ok(ModuleReturn::Success(_))) {
+        for (key, value) in &step.writes {
+            writes.write(Key::join(&[MODULE_DATA], key), value.clone());
+        }
+    }
+    if step.tag == Some(tag::SESSION_EXPIRED)
+        && let Some(session) = step.input[SESSION_OFFSET..].first_chunk()
+    {
+        writes.delete(keys::profile(SessionId(*session)));
+    }
+    Arc::new(WrittenView { base: Arc::clone(before), writes })
+}
+
+fn check_input(rule: u32, model: &[u8], step: &RecordedCall) -> Vec<u8> {
+    fn push_bytes(input: &mut Vec<u8>, bytes: &[u8]) {
+        input.extend((bytes.len() as u32).to_le_bytes());
+        input.extend_from_slice(bytes);
+    }
+
+    let blank = CallHeader { shows_sessions: true, ..CallHeader::default() };
+    let mut input = blank.input(tag::RULES, |_| {});
+    // The header ends with the tag and eight bytes of flags.
+    let shared = ..HEADER_BYTES - 9;
+    input[shared].copy_from_slice(&step.input[shared]);
+    input.extend(rule.to_le_bytes());
+    push_bytes(&mut input, model);
+
+    let (code, payload) = match &step.outcome {
+        Ok(ModuleReturn::ApplicationError { code, payload }) => (Some(*code), payload),
+        Ok(ModuleReturn::Success(payload)) => (None, payload),
+        _ => unreachable!("a step has a response or an error"),
+    };
+    input.push(code.is_some().into());
+    input.extend(code.unwrap_or(0).to_le_bytes());
+    push_bytes(&mut input, payload);
+
+    let mut requests = Vec::new();
+    for effect in step.effects.iter().filter(|_| code.is_none()) {
+        if let Effect::Request { sessions, payload } = effect {
+            requests.extend(sessions.iter().map(|session| (session, payload)));
+        }
+    }
+    input.extend((requests.len() as u32).to_le_bytes());
+    for (session, payload) in requests {
+        input.extend_from_slice(session);
+        push_bytes(&mut input, payload);
+    }
+    input.push((step.export == Export::UserCommand).into());
+    input.extend_from_slice(&step.input);
+    input
+}
+
+/// Returns the model of a rule that holds, and otherwise its message.
+fn model_or_message(check: &RecordedCall) -> Result<&[u8], String> {
+    match (&check.outcome, check.detail()) {
+        (Ok(ModuleReturn::Success(model) | ModuleReturn::NextStep(model)), _) => Ok(model),
+        (Ok(ModuleReturn::ApplicationError { payload, .. }), _) => {
+            Err(String::from_utf8_lossy(payload).into_owned())
+        }
+        (Err(Trap::Panicked), Some(panic)) => Err(panic.to_owned()),
+        (Err(trap), detail) => Err(Failure::of_trap(*trap, detail).to_string()),
+    }
+}
+
+/// Shows the state before a step or the one after it, as the rule selects.
+#[derive(Debug)]
+struct StepStates {
+    before: Arc<dyn StateView>,
+    after: Arc<dyn StateView>,
+    shows_before: AtomicBool,
+}
+
+impl StepStates {
+    fn new(before: &Arc<dyn StateView>, after: &Arc<dyn StateView>) -> Self {
+        let shows_before = AtomicBool::new(false);
+        Self { before: Arc::clone(before), after: Arc::clone(after), shows_before }
+    }
+
+    fn selected(&self) -> &dyn StateView {
+        if self.shows_before.load(Ordering::Relaxed) { &*self.before } else { &*self.after }
+    }
+}
+
+impl StateView for StepStates {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        match key.strip_prefix(&[MODULE_DATA]) {
+            Some(selector @ (BEFORE_STEP_KEY | AFTER_STEP_KEY)) => {
+                self.shows_before.store(selector == BEFORE_STEP_KEY, Ordering::Relaxed);
+                Ok(None)
+            }
+            _ => self.selected().get(key),
+        }
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        self.selected().scan(start, end, order, visit)
+    }
 }

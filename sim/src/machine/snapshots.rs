@@ -106,6 +106,7 @@ impl SimMachine {
         self.index = restored.index;
         self.now_us = meta.time_us;
         self.restart_validation();
+        self.rules.forget_models();
         if is_older {
             self.apply(Operation::RaiseLevels(newest_levels()))?;
         }

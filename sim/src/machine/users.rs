@@ -59,6 +59,6 @@ fn json_of(user: &User) -> Result<String, Problem> {
 }
 
 /// Returns the failure as a user sees it. If the module has no exports for users, everything is forbidden to them.
-pub(super) fn for_user(failure: Failure) -> Failure {
+fn for_user(failure: Failure) -> Failure {
     if failure.trap() == Some(Trap::NoSuchExport) { Failure::forbidden() } else { failure }
 }

@@ -50,8 +50,6 @@ pub(super) enum Step {
     Seed(Seed),
     /// Continues with the data of a real cluster.
     Snapshot(Snapshot),
-    /// Fails unless the simulation has a rule of the test.
-    Rule(Rule),
 }
 
 impl Step {
@@ -72,7 +70,6 @@ impl Step {
             Self::Upgrade(_) => "upgrade",
             Self::Seed(_) => "seed",
             Self::Snapshot(_) => "snapshot",
-            Self::Rule(_) => "rule",
         }
     }
 }
@@ -195,12 +192,6 @@ pub(super) struct Snapshot {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Seed {
     pub(super) value: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(super) struct Rule {
-    pub(super) name: String,
 }
 
 #[derive(Debug, Deserialize)]

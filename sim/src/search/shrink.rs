@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::memory::KnownValue;
 use super::report::Bug;
-use super::run::{CauseKind, Finding, Run, Setup};
+use super::run::{Finding, Run, Setup};
 use super::step::{self, Action, Call, Link, Sender, Step, StepId, TakenStep, parts};
 use super::values::integer_in;
 
@@ -56,10 +56,7 @@ pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: &Finding) ->
         fields
     });
     let Finding { steps, cause, .. } = shrinker.best;
-    let mut script = step::script(&steps, &exact.sessions, &upgrade, seed);
-    if let CauseKind::Rule(name) = &cause.kind {
-        script = format!("{}\n{script}", json!({ "rule": { "name": name } }));
-    }
+    let script = step::script(&steps, &exact.sessions, &upgrade, seed);
     Some(Bug { cause: cause.text, script })
 }
 

@@ -1,18 +1,26 @@
-//! Rules about a step, and reference models: in a test, in a search, and in the script of a bug.
+//! Rules about a step, and their models: in a test, in a search, and in the script of a bug.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
-use quorate_sim::{Call, Problem, Search, Sim, Step, script};
+use quorate_guest::{JobReport, Step, StepCause};
+use quorate_sim::{Problem, Search, Sim, script};
 
 const HOLDERS: Map<u8, SessionId> = Map::new("holders");
 const ENDED: Item<u32> = Item::new("ended");
 const LEASES: Timers<u8> = Timers::new("leases");
 const MAILS: TypedJobs<u8, String> = TypedJobs::new("mails");
 const LEASE: Duration = Duration::from_secs(60);
+
+type Observer = Box<dyn FnMut(&Step<'_, Locks>) -> Result<()>>;
+
+thread_local! {
+    /// Lets a test see the steps that a rule gets.
+    static OBSERVER: RefCell<Option<Observer>> = const { RefCell::new(None) };
+}
 
 /// Sends the number of a lock to the session that loses it.
 struct Locks;
@@ -45,8 +53,8 @@ impl Locks {
     }
 
     #[command(users)]
-    fn greet(_: &mut Context<Self>, _: quorate_guest::Sender) -> Result<()> {
-        Ok(())
+    fn greet(_: &mut Context<Self>, _: quorate_guest::Sender, response: u8) -> Result<u8> {
+        Ok(response / 2)
     }
 
     #[timer(LEASES)]
@@ -66,50 +74,58 @@ impl Locks {
         let ended = ENDED.get(cx)?.unwrap_or(0);
         ENDED.set(cx, &(ended + 1))
     }
+
+    #[rule]
+    fn holder_is_told(step: &Step<Self>) -> Result<()> {
+        if matches!(step.command(), Some(LocksCommand::Kick { .. })) {
+            return Ok(());
+        }
+        for entry in HOLDERS.iter(step.before()) {
+            let (lock, holder) = entry?;
+            if !HOLDERS.contains(step.after(), &lock)? && step.after().has_session(holder) {
+                let is_told = step.requests().contains(&(holder, lock));
+                assert!(is_told, "the holder of {lock} is not told");
+            }
+        }
+        Ok(())
+    }
+
+    #[rule]
+    fn observed(step: &Step<Self>) -> Result<()> {
+        OBSERVER.with_borrow_mut(|observe| observe.as_mut().map_or(Ok(()), |observe| observe(step)))
+    }
 }
 
 /// Returns a function that takes the results of `observe` for the steps so far.
-fn observer<T: Send + 'static, F>(
-    sim: &mut Sim<Locks>,
-    observe: F,
-) -> impl Fn() -> Vec<T> + use<T, F>
+fn observer<T: 'static, F>(observe: F) -> impl Fn() -> Vec<T>
 where
-    F: Fn(&Step<'_, Locks>) -> Result<T> + Send + Sync + 'static,
+    F: Fn(&Step<'_, Locks>) -> Result<T> + 'static,
 {
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let shared = Arc::clone(&seen);
-    sim.rule("observer", move |step| {
+    let seen = std::rc::Rc::new(RefCell::new(Vec::new()));
+    let shared = std::rc::Rc::clone(&seen);
+    let observer: Observer = Box::new(move |step| {
         let observed = observe(step)?;
-        shared.lock().unwrap().push(observed);
+        shared.borrow_mut().push(observed);
         Ok(())
     });
-    move || std::mem::take(&mut *seen.lock().unwrap())
-}
-
-fn holder_is_told(step: &Step<'_, Locks>) -> Result<()> {
-    for entry in HOLDERS.iter(step.before()) {
-        let (lock, holder) = entry?;
-        let is_lost = !HOLDERS.contains(step.after(), &lock)?;
-        if is_lost && step.after().has_session(holder) && step.command() != Some("kick") {
-            assert!(step.requests().contains(&(holder, lock)), "the holder of {lock} is not told");
-        }
-    }
-    Ok(())
+    OBSERVER.set(Some(observer));
+    move || seen.take()
 }
 
 #[test]
 fn command_shows_its_arguments_result_jobs_and_both_states() {
     let mut sim = Sim::native::<Locks>();
     let ann = sim.session(&[("quorate.client", "ann")]);
-    let seen = observer(&mut sim, move |step| {
-        assert_eq!((step.command(), step.session()), (Some("acquire"), Some(ann)));
+    let seen = observer(move |step| {
+        assert_eq!((step.cause(), step.session()), (StepCause::Command, Some(ann)));
         assert_eq!(step.caller().as_deref(), Some("ann"));
-        let lock: u8 = step.argument("lock");
+        let Some(LocksCommand::Acquire { lock, response }) = step.command() else {
+            panic!("{step:?}")
+        };
         let before = HOLDERS.contains(step.before(), &lock)?;
         let after = HOLDERS.contains(step.after(), &lock)?;
         let mails = Vec::from_iter(step.jobs(&MAILS)?.into_iter().map(|job| job.payload));
-        let code = step.result().err().and_then(|failure| failure.code());
-        Ok((before, after, step.response::<u8>(), code, mails, step.time()))
+        Ok((before, after, response, step.error().map(Error::code), mails, step.time()))
     });
     sim.by(ann).acquire(7).unwrap();
     assert_eq!(seen(), [(false, true, Some(7), None, vec![7], sim.time())]);
@@ -126,9 +142,9 @@ fn each_timer_of_an_advance_is_a_step() {
     let ann = sim.session(&[]);
     sim.by(ann).acquire(2).unwrap();
     sim.by(ann).acquire(1).unwrap();
-    let seen = observer(&mut sim, |step| {
-        let Call::Timer { name, .. } = step.call() else { panic!("{step:?}") };
-        Ok((name.clone(), step.timer(&LEASES), step.requests(), HOLDERS.iter(step.after()).count()))
+    let seen = observer(|step| {
+        let StepCause::Timer { name, .. } = step.cause() else { panic!("{step:?}") };
+        Ok((name, step.timer(&LEASES), step.requests(), HOLDERS.iter(step.after()).count()))
     });
     sim.advance(Duration::from_secs(25 * 3600));
     let expected = [
@@ -144,12 +160,11 @@ fn hook_that_a_command_causes_is_a_step_with_its_own_states() {
     let mut sim = Sim::native::<Locks>();
     let ann = sim.session(&[]);
     sim.by(ann).acquire(1).unwrap();
-    let seen = observer(&mut sim, move |step| {
+    let seen = observer(move |step| {
         let show = |cx: &ReadContext| -> Result<_> {
             Ok((HOLDERS.contains(cx, &1)?, cx.has_session(ann), ENDED.get(cx)?))
         };
-        let is_hook =
-            matches!(step.call(), Call::SessionEnded { reason: SessionEnd::ClosedByModule, .. });
+        let is_hook = step.cause() == StepCause::SessionEnded(SessionEnd::ClosedByModule);
         Ok((is_hook, show(step.before())?, show(step.after())?))
     });
     sim.kick(1).unwrap();
@@ -163,26 +178,25 @@ fn users_workers_and_operators_take_steps_too() {
     let mut sim = Sim::native::<Locks>();
     let ann = sim.session(&[]);
     sim.by(ann).acquire(1).unwrap();
-    let seen = observer(&mut sim, |step| {
+    let seen = observer(|step| {
         assert_eq!(step.requests(), [], "an attempt at a job is not a request of the module");
-        Ok(match step.call() {
-            Call::Command { name, .. } => format!("{name} by {}", step.user().unwrap().id()),
-            Call::JobReport { jobs, job, outcome, result, .. } => {
-                format!("{jobs} {job} {outcome} {result}")
+        Ok(match (step.command(), step.report(&MAILS)) {
+            (Some(LocksCommand::Greet { response, response_ }), _) => {
+                format!("{response} {response_:?} by {}", step.user().unwrap().id())
             }
-            Call::SessionCreated { capabilities, .. } => format!("{capabilities:?}"),
-            other => format!("{other:?}"),
+            (_, Some(JobReport { job, result })) => format!("job {job} {result:?}"),
+            _ => format!("{:?}", step.cause()),
         })
     });
-    sim.as_user("bob").greet().unwrap();
+    sim.as_user("bob").greet(8).unwrap();
     sim.work_on(&MAILS, |_, _| Ok("sent".to_owned())).unwrap();
     sim.as_operator().set("ended", &(), "5").unwrap();
     let expected = [
-        "greet by bob",
-        r#"{"work-on": "mails"}"#,
-        "Acknowledged { up_to: 1 }",
-        r#"mails 1 done "sent""#,
-        "SessionEnded { reason: ClosedByClient }",
+        "8 Some(4) by bob",
+        r#"SessionCreated({"work-on": "mails"})"#,
+        "Acknowledged(1)",
+        r#"job 1 Some("sent")"#,
+        "SessionEnded(ClosedByClient)",
         "Correction",
     ];
     assert_eq!(seen(), expected);
@@ -191,88 +205,107 @@ fn users_workers_and_operators_take_steps_too() {
 #[test]
 fn broken_rule_fails_its_step_and_the_session_goes_on() {
     let mut sim = Sim::native::<Locks>();
-    sim.rule("holder is told", holder_is_told);
     let ann = sim.session(&[]);
     sim.by(ann).acquire(1).unwrap();
     let problem = sim.machine().command(ann, br#"{"revoke":{"lock":1}}"#).unwrap_err();
-    assert!(matches!(&problem, Problem::Rule { name, .. } if name == "holder is told"));
+    assert!(matches!(&problem, Problem::Rule { name, .. } if name == "holder-is-told"));
     let text = problem.to_string();
-    let start = r#"the rule holder is told fails at command {"revoke":{"lock":1}} of session"#;
+    let start = r#"the rule holder-is-told fails at command {"revoke":{"lock":1}} of session"#;
     assert!(text.starts_with(start) && text.contains("rules.rs:"), "{text}");
     assert!(text.ends_with("the holder of 1 is not told"), "{text}");
     assert_eq!(sim.by(ann).acquire(1), Ok(1));
 }
 
 #[test]
-fn search_shrinks_a_broken_rule_to_a_script_that_needs_the_rule() {
-    let start = || {
-        let mut sim = Sim::native::<Locks>();
-        sim.rule("holder is told", holder_is_told);
-        sim
-    };
-    let bug = Search::new(&start()).try_run().unwrap().bug.unwrap();
-    assert!(bug.cause.starts_with("the rule holder is told fails"), "{}", bug.cause);
-    // The rule, a session, `acquire` and `revoke`.
-    assert_eq!(bug.script.lines().count(), 4, "{}", bug.script);
+fn test_without_invariants_runs_no_rules() {
+    let mut sim = Sim::builder().invariants(false).native::<Locks>().unwrap();
+    let ann = sim.session(&[]);
+    sim.by(ann).acquire(1).unwrap();
+    assert_eq!(sim.revoke(1), Ok(()));
+}
 
-    let replay = |sim: Sim<Locks>| {
-        script::run(&mut sim.into_machine(), &bug.script, Path::new("."), &mut |_| {}).unwrap_err()
-    };
-    let with_rule = replay(start());
-    assert!(with_rule.line == 4 && with_rule.got.contains("is not told"), "{with_rule}");
-    let without_rule = replay(Sim::native::<Locks>());
-    assert!(without_rule.got.contains("which this simulation lacks"), "{without_rule}");
+#[test]
+fn search_shrinks_a_broken_rule_to_a_script() {
+    let report = Search::new(&Sim::native::<Locks>()).try_run().unwrap();
+    assert_eq!(report.rules, ["holder-is-told", "observed"]);
+    let bug = report.bug.unwrap();
+    assert!(bug.cause.starts_with("the rule holder-is-told fails"), "{}", bug.cause);
+    // A session, `acquire` and `revoke`.
+    assert_eq!(bug.script.lines().count(), 3, "{}", bug.script);
 
-    // A rule with the same name replaces the first.
-    let mut lenient = start();
-    lenient.rule("holder is told", |_| Ok(()));
-    lenient.run_script(&bug.script);
+    let mut machine = Sim::native::<Locks>().into_machine();
+    let error = script::run(&mut machine, &bug.script, Path::new("."), &mut |_| {}).unwrap_err();
+    assert!(error.line == 3 && error.got.contains("is not told"), "{error}");
 }
 
 const GUESTS: Map<u32, String> = Map::new("guests");
 
-/// Has the commands of modules/examples/hotel.
-struct Hotel;
+struct Inn;
 
-#[module(name = "hotel", collections(GUESTS))]
-impl Hotel {
+#[module(name = "inn", collections(GUESTS))]
+impl Inn {
     #[command]
-    fn book(cx: &mut Context<Self>, room: u32, guest: String) -> Result<String> {
+    fn book(cx: &mut Context<Self>, room: u32, guest: String) -> Result<()> {
         if GUESTS.contains(cx, &room)? {
             return Err(Error::new(1, "the room is taken"));
         }
-        GUESTS.insert(cx, &room, &guest)?;
-        Ok(format!("room {room} is yours"))
+        GUESTS.insert(cx, &room, &guest)
+    }
+
+    /// Has a bug: in a full house, the guest stays.
+    #[command]
+    fn leave(cx: &mut Context<Self>, room: u32) -> Result<()> {
+        if GUESTS.iter(cx).count() >= 3 { Ok(()) } else { GUESTS.remove(cx, &room) }
+    }
+
+    #[rule]
+    fn rooms(step: &Step<Self>) -> Result<()> {
+        let mut rooms = step.model(|| guests(step.before()))?;
+        match step.command() {
+            Some(InnCommand::Book { room, guest, response }) => {
+                assert_eq!(response.is_some(), !rooms.contains_key(&room));
+                rooms.entry(room).or_insert(guest);
+            }
+            Some(InnCommand::Leave { room, .. }) => drop(rooms.remove(&room)),
+            None if step.cause() == StepCause::Correction => return Ok(()),
+            None => {}
+        }
+        if guests(step.after())? == *rooms { Ok(()) } else { Err(Error::new(1, "wrong guests")) }
     }
 }
 
-quorate_sim::native_and_wasm!(
-    Hotel,
-    "../modules/prebuilt/hotel.wasm",
-    [model_follows_the_forks_of_a_search]
-);
+fn guests(cx: &ReadContext) -> Result<BTreeMap<u32, String>> {
+    GUESTS.iter(cx).collect()
+}
 
-fn model_follows_the_forks_of_a_search(start: fn() -> Sim<Hotel>) {
-    let mut sim = start();
-    sim.model("rooms", BTreeMap::<u32, String>::new(), |rooms, step| {
-        if step.command() == Some("book") {
-            let room = step.argument("room");
-            assert_eq!(step.result().is_ok(), !rooms.contains_key(&room));
-            rooms.entry(room).or_insert_with(|| step.argument("guest"));
-        }
-        assert_eq!(GUESTS.iter(step.after()).collect::<Result<BTreeMap<_, _>>>()?, *rooms);
-        Ok(())
-    });
+#[test]
+fn model_lasts_from_step_to_step_and_starts_again_after_a_failure() {
+    let mut sim = Sim::native::<Inn>();
     sim.book(1, "ann").unwrap();
-    Search::new(&sim).steps(400).run();
+    // The model misses this change.
+    sim.as_operator().set("guests", &1_u32, r#""bob""#).unwrap();
+    let problem = sim.machine().command_without_session(br#"{"leave":{"room":2}}"#).unwrap_err();
+    assert!(problem.to_string().ends_with("wrong guests"), "{problem}");
+    assert_eq!(sim.leave(2), Ok(()));
+}
+
+#[test]
+fn model_follows_the_forks_of_a_search() {
+    let mut sim = Sim::native::<Inn>();
+    sim.book(1, "ann").unwrap();
+    Search::new(&sim).except(["leave"]).steps(400).run();
     // The search has left the model of `sim` as it was.
     sim.book(0, "bob").unwrap();
 
-    sim.model("small hotel", 0, |bookings, step| {
-        *bookings += u32::from(step.command().is_some() && step.result().is_ok());
-        if *bookings < 3 { Ok(()) } else { Err(Error::new(1, "three bookings")) }
-    });
     let bug = Search::new(&sim).try_run().unwrap().bug.unwrap();
-    assert_eq!(bug.cause, "the rule small hotel fails: three bookings");
-    assert_eq!(bug.script.matches("book").count(), 3, "{}", bug.script);
+    assert_eq!(bug.cause, "the rule rooms fails: wrong guests");
+    assert_eq!(bug.script.lines().count(), 2, "{}", bug.script);
+}
+
+#[test]
+fn compiled_module_runs_its_rules() {
+    let mut sim = Sim::code(include_bytes!("../../../modules/prebuilt/hotel-2.wasm")).unwrap();
+    let book = br#"{"book":{"room":1,"guest":"ann"}}"#;
+    sim.machine().command_without_session(book).unwrap().unwrap();
+    assert_eq!(Search::new(&sim).steps(200).run().rules, ["booking-takes-a-free-room"]);
 }

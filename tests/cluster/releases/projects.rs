@@ -33,11 +33,23 @@ fn project(version: &str) -> Project {
     let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
     let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
     let test = test.replace("assert.deepEqual(lines, ", "same(lines, ");
-    fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
+    fs::write(project.path(FROZEN_TEST), without_rules(test) + SAME_EXCEPT_MICROSECONDS).unwrap();
     if version != release::last() {
         fs::remove_file(project.path(NAMES)).unwrap();
     }
     project
+}
+
+/// Removes the rules that a test of 0.2.0 states. The simulator runs only those of the module, whichever library it has.
+fn without_rules(mut test: String) -> String {
+    const END: &str = "\n  });\n";
+    for statement in ["  await sim.rule(", "  await sim.model("] {
+        if let Some(start) = test.find(statement) {
+            let length = test[start..].find(END).unwrap() + END.len();
+            test.replace_range(start..start + length, "");
+        }
+    }
+    test
 }
 
 /// Gives the project of a release the current library, and takes the steps of the upgrade guides.

@@ -17,7 +17,7 @@ enum Name<'a> {
     /// A command or one of its flags, as a line of `command-line.txt` begins.
     #[allow(dead_code, reason = "the list has such a name only if a release withdraws one")]
     Usage(&'a str),
-    /// A line of `tests/names.ts` in the frozen project, without its comma.
+    /// A line of `tests/names.ts` in the frozen project, without its comma. A type includes its members.
     TypeScript(&'a str),
 }
 
@@ -25,6 +25,12 @@ const WITHDRAWN: &[Name<'static>] = &[
     // Second names from 0.1.0, which the recordings of releases up to 0.1.6 have.
     Field("/in-force"),
     Field("/history/manner"),
+    // A test of 0.2.0 could state rules.
+    TypeScript("testing.Call<any>"),
+    TypeScript("testing.State"),
+    TypeScript("testing.Step<any>"),
+    TypeScript(r#"testing.Simulation<any, any>["rule"]"#),
+    TypeScript(r#"testing.Simulation<any, any>["model"]"#),
 ];
 
 /// Returns true if an answer may lack the field at this path, such as `/history/manner`. In the answer to `GET /metrics`,
@@ -43,7 +49,9 @@ pub fn is_config_key(table: &str, key: &str) -> bool {
 /// Returns true if a line of `tests/names.ts` has a name that the library for TypeScript may lack.
 #[must_use]
 pub fn is_typescript_name(line: &str) -> bool {
-    WITHDRAWN.contains(&TypeScript(line.trim().trim_end_matches(',')))
+    let name = line.trim().trim_end_matches(',');
+    let owner = name.split_once('[').map_or(name, |(owner, _)| owner);
+    WITHDRAWN.contains(&TypeScript(name)) || WITHDRAWN.contains(&TypeScript(owner))
 }
 
 /// Returns true if a line of `command-line.txt`, or the words of an example, use a withdrawn command or flag.

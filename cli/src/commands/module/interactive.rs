@@ -5,7 +5,6 @@
 //! at once. `guest-sdk/typescript/sdk/` has the other side.
 
 mod relays;
-mod rules;
 mod splits;
 
 use std::collections::BTreeMap;
@@ -25,10 +24,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::relays::RelayStep;
-use self::rules::{NewRule, RemoteRule, SentData};
 use self::splits::SplitStep;
 use super::search::{SearchOutput, SearchSettings};
-use crate::compat::is_unnamed_backtrace;
 use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::{limits_for, reusing_engine};
 use crate::module_file::read_module;
@@ -82,8 +79,8 @@ enum Step {
     Timers,
     /// Runs the module's invariants, and lists those that fail.
     BrokenInvariants,
-    /// Adds a rule about the module's steps, whose code is in the other program.
-    Rule(NewRule),
+    /// Fails with advice. The library of 0.2.0 sends this for a rule in a test.
+    Rule {},
     /// Runs the text of a script.
     Script { script: String },
     /// Searches for a bug, on copies of the simulation.
@@ -106,7 +103,7 @@ struct Start {
     seed: Option<u64>,
     /// The start time, in milliseconds since the Unix epoch.
     time: Option<u64>,
-    /// `false` keeps the invariants from running after each step.
+    /// `false` keeps the invariants and rules from running after each step.
     invariants: Option<bool>,
 }
 
@@ -214,11 +211,9 @@ impl From<Failure> for Outcome {
                 code: error.code(),
                 payload: String::from_utf8_lossy(error.payload()).into_owned(),
             },
-            Failure::Trap(trapped) => Self::Trap {
-                name: trapped.trap.slug(),
-                // The functions of QuickJS have only numbers, which tell an author nothing.
-                detail: trapped.detail.filter(|detail| !is_unnamed_backtrace(detail)),
-            },
+            Failure::Trap(trapped) => {
+                Self::Trap { name: trapped.trap.slug(), detail: trapped.detail }
+            }
             other => {
                 Self::Refused(other.refusal_slug().map_or_else(|| other.to_string(), str::to_owned))
             }
@@ -265,14 +260,10 @@ pub(super) fn run(module: &Path) -> Result {
         running: BTreeMap::new(),
         splits: BTreeMap::new(),
         relays: BTreeMap::new(),
-        sent_to_rules: SentData::default(),
     };
     let unreadable = |error| CliError::input(format!("cannot read a step: {error}"));
-    let mut line = String::new();
-    // `lines` would keep standard input locked, but a rule reads from it too.
-    while io::stdin().read_line(&mut line).map_err(unreadable)? > 0 {
-        print_json(&simulations.answer(&line))?;
-        line.clear();
+    for line in io::stdin().lines() {
+        print_json(&simulations.answer(&line.map_err(unreadable)?))?;
     }
     Ok(Exit::OK)
 }
@@ -287,7 +278,6 @@ struct Simulations<'a> {
     splits: BTreeMap<u64, SplitDriver>,
     /// The relays of each group of services, by the number of its first simulation.
     relays: BTreeMap<u64, Relays>,
-    sent_to_rules: SentData,
 }
 
 struct Simulation {
@@ -328,10 +318,6 @@ impl Simulations<'_> {
             Step::Stop => drop(self.running.remove(&sim)),
             Step::Split(step) => return self.split(sim, step),
             Step::Relay(step) => return self.relay(sim, step),
-            Step::Rule(new) => {
-                let rule = RemoteRule::new(&new, Arc::clone(&self.sent_to_rules));
-                self.simulation(sim)?.machine.add_rule(&new.name, Box::new(rule));
-            }
             step => return self.simulation(sim)?.run(step),
         }
         Ok(Value::Null)
@@ -377,9 +363,14 @@ impl Simulation {
     fn run(&mut self, step: Step) -> StepResult {
         let machine = &mut self.machine;
         match step {
-            Step::Start(_) | Step::Stop | Step::Split(_) | Step::Relay(_) | Step::Rule(_) => {
+            Step::Start(_) | Step::Stop | Step::Split(_) | Step::Relay(_) => {
                 unreachable!("`dispatch` handles them")
             }
+            Step::Rule {} => Err(Outcome::Problem(
+                "a test cannot state a rule\n  hint: run `quorate module update-sdk`, and move the rule to `rules` in \
+                 defineModule"
+                    .to_owned(),
+            )),
             Step::Logs => Ok(Value::Null),
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),

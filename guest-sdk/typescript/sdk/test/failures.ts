@@ -1,8 +1,7 @@
 // The exceptions for steps of a simulation that fail, and for the failures of a real cluster.
 
-import { Refusal } from "../errors.ts";
+import { namedRefusal, Refusal } from "../errors.ts";
 import type { Module } from "../module.ts";
-import { BAD } from "../types/mismatch.ts";
 import { parse } from "./json.ts";
 import type { Answer } from "./process.ts";
 
@@ -41,7 +40,10 @@ export class ClusterError extends Error {
  */
 export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Error | undefined {
   const { error, trap, refused, problem, "not-activated": inactive } = answer;
-  if (error) return namedRefusal(module, error.code, error.payload) ?? new Refusal(error.code, error.payload);
+  if (error) {
+    const { code, payload } = error;
+    return namedRefusal(module.errors, code, payload, parse) ?? new Refusal(code, payload);
+  }
   // A module without any function for users lacks the exports for them. Report that like any other refusal of a user.
   if (isOfUser && (trap?.name === "no-such-export" || refused === "forbidden")) {
     return new Refusal(Refusal.FORBIDDEN, "the function is not open to this sender");
@@ -51,20 +53,4 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
   if (refused) return new SimulationError(`refused: ${refused}`);
   if (inactive) return new SimulationError(`${inactive.slug}: ${inactive.text}`);
   return undefined;
-}
-
-/** Rebuilds an error of `defineError` with its class, so that a test can pass that class to `assert.rejects`. */
-export function namedRefusal(module: Module, code: number, payload: string): Refusal | undefined {
-  const Defined = module.errors.findLast(({ definition }) => definition.code === code);
-  if (!Defined) return undefined;
-  // The payload is JSON with the name and the fields. From a hook such as `sessionCreated`, it is only the message.
-  if (!payload.startsWith(`{"error":"${Defined.definition.name}",`)) {
-    const refusal = Object.assign(new Refusal(code, payload), { name: Defined.definition.name });
-    return Object.setPrototypeOf(refusal, Defined.prototype);
-  }
-  const json = parse(payload) as { message: string; fields: unknown };
-  const fields = Defined.definition.fields.read(json.fields);
-  // The fields do not fit the class, so the caller makes a plain `Refusal`.
-  if (fields === BAD) return undefined;
-  return Object.assign(Reflect.construct(Defined, [fields]) as Refusal, { message: json.message });
 }

@@ -2,9 +2,9 @@
 
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Refusal } from "../errors.ts";
+import { namedRefusal, Refusal } from "../errors.ts";
 import type { Module } from "../module.ts";
-import { ClusterError, namedRefusal } from "./failures.ts";
+import { ClusterError } from "./failures.ts";
 import { parse, stringify } from "./json.ts";
 
 /** Times in milliseconds. A call may take as long as the cluster waits for a leader. */
@@ -53,5 +53,5 @@ export async function post(urls: readonly string[], module: Module, call: HttpCa
 function failureOf(module: Module, { type, detail, code, error, fields }: Problem): Error {
   if (code === undefined) return new ClusterError(type.replace("urn:quorate:", ""), detail);
   const payload = error === undefined ? detail : stringify({ error, message: detail, fields });
-  return namedRefusal(module, code, payload) ?? new Refusal(code, detail);
+  return namedRefusal(module.errors, code, payload, parse) ?? new Refusal(code, detail);
 }

@@ -25,20 +25,13 @@ export interface Answer {
 
 type Send = (step: object) => Promise<Answer>;
 
-/** A step that waits for its turn, or for its answer. */
+/** A step that waits for its answer. */
 interface WaitingStep {
-  line: string;
   resolve: (answer: Answer) => void;
   reject: (error: Error) => void;
 }
 
 let running: Send | undefined;
-let verdictOn: ((check: unknown) => object) | undefined;
-
-/** Sets the function that runs a rule of a test. The simulator asks for that in the middle of a step. */
-export function onCheck(handler: (check: unknown) => object): void {
-  verdictOn = handler;
-}
 
 export function environment(name: "QUORATE_BINARY" | "QUORATE_MODULE"): string {
   const value = process.env[name];
@@ -61,7 +54,6 @@ export function send(step: object): Promise<Answer> {
 function start(): Send {
   const command = ["module", "run", environment("QUORATE_MODULE"), "--interactive"];
   const child = spawn(environment("QUORATE_BINARY"), command, { stdio: ["pipe", "pipe", "inherit"] });
-  // Only the first step has been sent. A later one would be mistaken for the verdict of a rule.
   const waiting: WaitingStep[] = [];
   let failure: Error | undefined;
   // Node.js may exit whenever no answer is awaited. The simulator then sees the end of its input.
@@ -82,21 +74,14 @@ function start(): Send {
   // The event "close" follows, with a better reason.
   child.stdin.on("error", () => {});
   createInterface({ input: child.stdout }).on("line", (line) => {
-    const answer = JSON.parse(line);
-    if (answer.check) {
-      child.stdin.write(`${JSON.stringify(verdictOn?.(answer.check))}\n`);
-      return;
-    }
-    waiting.shift()?.resolve(answer);
-    if (waiting[0]) child.stdin.write(waiting[0].line);
+    waiting.shift()?.resolve(JSON.parse(line));
     keepAlive();
   });
   return (step) =>
     new Promise((resolve, reject) => {
       if (failure) return reject(failure);
-      const line = `${JSON.stringify(step)}\n`;
-      waiting.push({ line, resolve, reject });
+      waiting.push({ resolve, reject });
       keepAlive();
-      if (waiting.length === 1) child.stdin.write(line);
+      child.stdin.write(`${JSON.stringify(step)}\n`);
     });
 }

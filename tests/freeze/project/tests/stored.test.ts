@@ -200,14 +200,6 @@ async function split(): Promise<string[]> {
   await sim.operator.delete("orders", "2");
   await record("an operator corrects rows", sim);
 
-  await sim.rule("a command has a result", ({ call, error }) => {
-    if (call.kind === "command" && call.name === "raisePrices") assert.equal(error ?? call.response, true);
-  });
-  await sim.model("customers are new", new Set<string>(), (seen, step) => {
-    if (step.call.kind !== "command" || step.call.name !== "place") return;
-    assert.ok(!seen.has(step.call.args.customer) && step.jobs(mails).length === 1);
-    seen.add(step.call.args.customer);
-  });
   await record(`prices are raised: ${await sim.call.raisePrices()}`, sim);
   for (const customer of ["ann", "bob"]) await sim.call.place({ customer, cents: 1 });
   await sim.work(mails, () => Promise.reject(new Error("no stamp")));

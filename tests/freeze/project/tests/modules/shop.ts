@@ -183,4 +183,13 @@ export default defineModule({
       ],
     }),
   },
+  rules: {
+    mailsAreNumbered(step) {
+      const ids = step.model(() => new Set(step.before.jobs(mails).map(({ id }) => id)));
+      for (const { id } of step.jobs(mails)) {
+        if (ids.has(id)) throw new Error(`the job ${id} is not new`);
+        ids.add(id);
+      }
+    },
+  },
 });
