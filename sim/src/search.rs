@@ -21,7 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 #[cfg(feature = "wasm")]
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use quorate_guest::native::ExportedModule;
 use serde::Serialize;
@@ -60,7 +62,7 @@ mod values;
 mod wasm_parts;
 
 use coverage::Coverage;
-use explorer::{Budget, Explorer};
+use explorer::Explorer;
 use interface::Interface;
 use knowledge::{CAPABILITY, CLAIMS, Knowledge};
 use layout::Layout;
@@ -70,6 +72,8 @@ use run::{Setup, Upgrade};
 use tally::Tally;
 
 const DEFAULT_STEPS: u64 = 10_000;
+/// See [`Search::until_nothing_is_new`].
+const STALE_STEPS_MIN: u64 = 20_000;
 /// By default, a search prints its progress after this many seconds, and then as often.
 const PRINT_SECONDS: u64 = 10;
 
@@ -116,14 +120,37 @@ const PRINT_SECONDS: u64 = 10;
 pub struct Search {
     start: SimMachine,
     seed: u64,
-    steps: Option<u64>,
-    time: Option<Duration>,
-    progress: ProgressCallback,
+    budget: Budget,
     hints: BTreeMap<String, Vec<Value>>,
     excluded: BTreeSet<String>,
     upgrade: Option<Upgrade>,
     /// The first mistake in these settings.
     mistake: Option<SearchError>,
+}
+
+/// The limits of a search, and the receiver of its progress.
+#[derive(Debug, Default)]
+struct Budget {
+    steps: Option<u64>,
+    time: Option<Duration>,
+    ends_when_stale: bool,
+    is_stopped: Arc<AtomicBool>,
+    progress: ProgressCallback,
+}
+
+impl Budget {
+    fn has_steps(&self, taken: u64, last_discovery: u64) -> bool {
+        let has_other_limit = self.time.is_some() || self.ends_when_stale;
+        let steps_max =
+            self.steps.unwrap_or(if has_other_limit { u64::MAX } else { DEFAULT_STEPS });
+        let is_stale = taken - last_discovery >= last_discovery.max(STALE_STEPS_MIN);
+        taken < steps_max && !(self.ends_when_stale && is_stale)
+    }
+
+    fn has_time(&self, started: Instant) -> bool {
+        !self.is_stopped.load(Ordering::Relaxed)
+            && self.time.is_none_or(|time| started.elapsed() < time)
+    }
 }
 
 struct ProgressCallback(Box<dyn FnMut(&SearchProgress) + Send + Sync>);
@@ -159,9 +186,7 @@ impl Search {
         Self {
             start: machine.copy_for_search(),
             seed: 0,
-            steps: None,
-            time: None,
-            progress: ProgressCallback::default(),
+            budget: Budget::default(),
             hints: BTreeMap::new(),
             excluded: BTreeSet::new(),
             upgrade: None,
@@ -175,9 +200,9 @@ impl Search {
         self
     }
 
-    /// Sets the number of steps to try, by default 10,000. With a [`Search::time`], there is no limit by default.
+    /// Sets the number of steps to try, by default 10,000. With any other limit, there is no default.
     pub fn steps(mut self, steps: u64) -> Self {
-        self.steps = Some(steps);
+        self.budget.steps = Some(steps);
         self
     }
 
@@ -185,13 +210,25 @@ impl Search {
     ///
     /// The time decides only how many steps the search takes. [`Search::steps`] with the number in the report repeats them.
     pub fn time(mut self, time: Duration) -> Self {
-        self.time = Some(time);
+        self.budget.time = Some(time);
+        self
+    }
+
+    /// Ends the search once the second half of its steps, and at least 20,000, have reached nothing new.
+    pub fn until_nothing_is_new(mut self) -> Self {
+        self.budget.ends_when_stale = true;
+        self
+    }
+
+    /// Ends the search with its report once another thread sets `flag`.
+    pub fn stop_on(mut self, flag: Arc<AtomicBool>) -> Self {
+        self.budget.is_stopped = flag;
         self
     }
 
     /// Calls `report` about once a second. By default, the search prints a line to standard error every ten seconds.
     pub fn progress(mut self, report: impl FnMut(&SearchProgress) + Send + Sync + 'static) -> Self {
-        self.progress = ProgressCallback(Box::new(report));
+        self.budget.progress = ProgressCallback(Box::new(report));
         self
     }
 
@@ -282,16 +319,13 @@ impl Search {
         let coverage =
             Coverage::new(library, &self.start.active_code()?, &self.start.limits().module);
         let quick = exact.quick(Probe::new(library, coverage))?;
-        let default_steps = if self.time.is_some() { u64::MAX } else { DEFAULT_STEPS };
-        let budget =
-            Budget::new(self.steps.unwrap_or(default_steps), self.time, &mut *self.progress.0);
         let tally = Tally::new(&knowledge, &layout, &self.start, self.upgrade.is_some())?;
-        let mut explorer = Explorer::new(&quick, knowledge, tally, budget, self.seed);
+        let mut explorer = Explorer::new(&quick, knowledge, tally, self.budget, self.seed);
         let bug = explorer.explore(&exact)?;
-        if bug.is_none() && !explorer.tally.has_success() {
+        if bug.is_none() && !explorer.tally.has_success {
             return Err(SearchError::NothingSucceeded(explorer.tally.never_succeeded()));
         }
-        Ok(SearchReport { bug, ..explorer.report(self.seed, self.start.rule_names()) })
+        Ok(SearchReport { bug, ..explorer.report(self.seed, self.start.list_rules()?) })
     }
 
     /// Reads the schemas and the collections of both modules, and compares the settings with them.

@@ -27,6 +27,18 @@ fn json(text: &str) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "soak"]
+fn search_prints_its_report_after_ctrl_c() {
+    let mut search = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    search.args(["module", "search", "hotel.wasm", "--time=1h"]).current_dir(PREBUILT);
+    let (mut process, lines) = quorate_tests::Process::with_log(search);
+    assert!(lines.iter().any(|line| line.starts_with("search: ")));
+    process.signal(rustix::process::Signal::INT);
+    assert!(lines.iter().any(|line| line.starts_with("# no bug in ")));
+    assert_eq!(process.wait().unwrap().code(), Some(130));
+}
+
+#[test]
 fn shipped_modules_are_admitted() {
     let files = ["counter.wasm", "kv.wasm", "work-queue.wasm", "probe.wasm"];
     let (code, stdout, stderr) =

@@ -48,6 +48,8 @@
  */
 
 const ATOM_BYTES = 4;
+/** The offsets of some fields in the struct `JSFunctionBytecode` of QuickJS. */
+const FIELD = { bytecode: 12, line: 60, column: 64, tableBytes: 72, table: 76 };
 
 /** Caches the results of a function. @type {<T>(compute: (address: number) => T) => (address: number) => T} */
 export const cached = (compute) => {
@@ -85,6 +87,33 @@ export class Heap {
     const { start, length, ...code } = this.#show("code", address);
     return { ...code, instructions: this.#decode(this.bytes(start, length)) };
   });
+
+  /**
+   * Returns the position in the bundle of a function's `start`, and of each instruction that begins an expression.
+   * `bytecode` is the address from which their offsets count. This follows `find_line_num` of QuickJS.
+   *
+   * @param {number} address
+   */
+  positions(address) {
+    const struct = this.bytes(address, FIELD.table + 4);
+    const field = (/** @type {keyof typeof FIELD} */ name) => struct.readUInt32LE(FIELD[name]);
+    const table = this.bytes(field("table"), field("tableBytes"));
+    let at = 0;
+    /** @type {() => number} */
+    const unsigned = () => (table[at++] < 0x80 ? table[at - 1] : table[at - 1] - 0x80 + 0x80 * unsigned());
+    const signed = (value = unsigned()) => (value >>> 1) ^ -(value & 1);
+    const start = { offset: 0, line: field("line"), column: field("column") };
+    const positions = [];
+    for (let { offset, line, column } = start; at < table.length;) {
+      // A byte other than 0 holds two small steps.
+      const steps = table[at++] - 1;
+      offset += steps < 0 ? unsigned() : Math.floor(steps / 5);
+      line += steps < 0 ? signed() : (steps % 5) - 1;
+      column += signed();
+      positions.push({ offset, line, column });
+    }
+    return { start, bytecode: field("bytecode"), positions };
+  }
 
   #atom = cached((atom) => this.#show("atom", atom));
 

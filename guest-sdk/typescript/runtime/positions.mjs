@@ -45,6 +45,21 @@ export function positionTable({ sources, mappings }) {
 }
 
 /**
+ * Returns a function that finds the source of a position in the bundle, if the author has written it.
+ *
+ * @param {SourceMap} sourceMap
+ */
+export function authorLines({ sources, mappings }) {
+  const files = sources.map((path, name) => ({ name, origin: ORIGINS.indexOf(originOf(path)) }));
+  const byLine = Map.groupBy(decodeMappings(mappings, files), ({ line }) => line);
+  return (/** @type {{ line: number, column: number }} */ { line, column }) => {
+    const found = byLine.get(line)?.findLast((position) => position.column <= column);
+    if (!found?.sourceLine || ORIGINS[found.origin] !== "author") return undefined;
+    return { file: sources[found.name], line: found.sourceLine };
+  };
+}
+
+/**
  * Returns true if `position` needs no row of its own. For example, if the row `last` maps line 10 of the bundle to
  * line 3 of a file, it also maps line 11 to line 4.
  *

@@ -672,3 +672,15 @@ test("the search for an id carries, and a UUID wraps around", () => {
   assert.equal(uuid, '"30313233-3435-4637-b839-000000000073"');
   assert.match(run(`host.firstIdFrom("1", 10, 64, 64)`), /RangeError/);
 });
+
+test("a module lists the bytecode of each line, except that of an exception", () => {
+  const code = build(`const quorate_apply = (tag) => {
+      if (tag > 1)
+        throw new Error(String(tag));
+      return String(tag);
+    };
+    quorateHost.register({ manifest: {}, schema: {}, exports: { quorate_apply } });`);
+  const module = new WebAssembly.Module(new Uint8Array(code));
+  const [section] = WebAssembly.Module.customSections(module, "quorate_lines");
+  assert.deepEqual(Object.keys(JSON.parse(Buffer.from(section).toString())["src/a.ts"]), ["12", "14"]);
+});

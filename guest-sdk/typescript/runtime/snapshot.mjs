@@ -4,6 +4,7 @@
 
 import { writeFingerprints } from "./fingerprints.mjs";
 import { Heap } from "./heap.mjs";
+import { listLines } from "./lines.mjs";
 import { positionTable } from "./positions.mjs";
 
 const PAGE_BYTES = 1 << 16;
@@ -46,10 +47,13 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   const { loader, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
   // Copy the memory first, because reading the heap changes it.
   const memory = new Uint8Array(loader.memory.buffer).slice();
+  let lines = {};
   try {
-    if (toolchain) writeFingerprints(new Heap(loader), `${toolchain} ${keepsSource}`, memory);
+    const heap = new Heap(loader);
+    if (toolchain) writeFingerprints(heap, `${toolchain} ${keepsSource}`, memory);
+    if (keepsSource) lines = listLines(heap, sourceMap);
   } catch (error) {
-    // Data that is too large or too deep to be read costs only fingerprints.
+    // Data that is too large or too deep to be read costs only the fingerprints and the lines.
     if (!(error instanceof TopLevelError || error instanceof RangeError)) throw error;
   }
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
@@ -64,6 +68,7 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
     ...rewrittenRuntime(runtime, { pages, data, exportNames }),
     // Tells the host the module's name and versions.
     customSection("quorate_manifest", Buffer.from(JSON.stringify(manifest))),
+    customSection("quorate_lines", Buffer.from(JSON.stringify(lines))),
   ];
   return { code: Buffer.concat(parts), schema: description.schema };
 }

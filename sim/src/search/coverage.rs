@@ -3,7 +3,7 @@
 //! A new instance costs more than most calls, so one instance serves many steps. It can behave differently than on a
 //! node: it needs more fuel, and has less memory. So a search confirms each bug with the plain module.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::context::CallContext;
@@ -13,7 +13,7 @@ use quorate_core::module::{
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
 
-use super::instrument::{Instrumented, Place, READ_DIFFERENCES, TAKE_FEATURES, instrument};
+use super::instrument::{Instrumented, READ_DIFFERENCES, TAKE_FEATURES, instrument};
 use crate::library::Library;
 
 const READING_FUEL: u64 = 100_000_000;
@@ -92,15 +92,20 @@ impl Coverage {
         self.features.extend(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes));
     }
 
-    /// Returns the lines with checks of which no counter has counted.
+    /// Returns the author's lines with a landmark that no counter has counted. Joins adjacent lines.
     pub(super) fn unreached(&self, has_counted: &dyn Fn(u32) -> bool) -> Vec<String> {
-        let mut places: BTreeMap<&Place, bool> = BTreeMap::new();
-        for landmark in &self.instrumented.landmarks {
-            *places.entry(&landmark.place).or_default() |=
-                landmark.counters.iter().any(|counter| has_counted(*counter));
-        }
-        let unreached = places.into_iter().filter(|(_, is_reached)| !is_reached);
-        unreached.map(|(Place { file, line }, _)| format!("{file}:{line}")).collect()
+        let all = self.instrumented.landmarks.iter();
+        let reached = all.clone().filter(|mark| mark.counters.iter().any(|at| has_counted(*at)));
+        let reached = BTreeSet::from_iter(reached.map(|mark| &mark.place));
+        let unreached = all.filter(|mark| mark.is_authors && !reached.contains(&mark.place));
+        let lines = BTreeSet::from_iter(unreached.map(|mark| (&mark.place.file, mark.place.line)));
+        let lines = Vec::from_iter(lines);
+        let runs = lines.chunk_by(|(file, line), next| (*file, line + 1) == *next);
+        runs.map(|run| match run {
+            [(file, first), .., (_, last)] => format!("{file}:{first}-{last}"),
+            _ => format!("{}:{}", run[0].0, run[0].1),
+        })
+        .collect()
     }
 }
 

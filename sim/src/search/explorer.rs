@@ -1,10 +1,11 @@
 //! Begins the runs of a search, and learns from each of their steps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate_core::module::MALFORMED_PAYLOAD;
 
+use super::Budget;
 use super::chooser::{Chooser, TIMERS_MAX};
 use super::corpus::{Corpus, Novelty};
 use super::hash::mix;
@@ -38,29 +39,6 @@ const RARE_REFUSALS_MAX: u64 = 40;
 /// After this many bugs that only the module with counters has, the search goes on without counters.
 const UNCONFIRMED_MAX: u32 = 3;
 
-/// The limits of a search, and the reports of its progress.
-pub(super) struct Budget<'a> {
-    steps: u64,
-    time: Option<Duration>,
-    started: Instant,
-    report: &'a mut dyn FnMut(&SearchProgress),
-    reported_seconds: u64,
-}
-
-impl<'a> Budget<'a> {
-    pub(super) fn new(
-        steps: u64,
-        time: Option<Duration>,
-        report: &'a mut dyn FnMut(&SearchProgress),
-    ) -> Self {
-        Self { steps, time, started: Instant::now(), report, reported_seconds: 0 }
-    }
-
-    fn has_time(&self) -> bool {
-        self.time.is_none_or(|time| self.started.elapsed() < time)
-    }
-}
-
 /// The reason why a run ends early.
 pub(super) enum Stop {
     Spent,
@@ -74,7 +52,7 @@ impl From<Problem> for Stop {
     }
 }
 
-pub(super) struct Explorer<'a, 'b> {
+pub(super) struct Explorer<'a> {
     pub(super) setup: &'a Setup<'a>,
     pub(super) knowledge: Knowledge,
     pub(super) tally: Tally,
@@ -82,9 +60,13 @@ pub(super) struct Explorer<'a, 'b> {
     /// The taste of the current run.
     pub(super) taste: Taste,
     corpus: Corpus<'a>,
-    budget: Budget<'b>,
-    steps: u64,
+    budget: Budget,
+    started: Instant,
+    reported_seconds: u64,
+    pub(super) steps: u64,
     discoveries: u64,
+    /// The last step whose run was worth keeping.
+    last_discovery: u64,
     next_id: StepId,
     /// The number of repeating timers that have fired, and their recent rate.
     repeats: u64,
@@ -107,12 +89,12 @@ pub(super) struct Explorer<'a, 'b> {
     pub(super) differences: Option<Vec<u8>>,
 }
 
-impl<'a, 'b> Explorer<'a, 'b> {
+impl<'a> Explorer<'a> {
     pub(super) fn new(
         setup: &'a Setup<'a>,
         knowledge: Knowledge,
         tally: Tally,
-        budget: Budget<'b>,
+        budget: Budget,
         seed: u64,
     ) -> Self {
         let mut random = Random::new(seed);
@@ -124,8 +106,11 @@ impl<'a, 'b> Explorer<'a, 'b> {
             random,
             corpus: Corpus::new(),
             budget,
+            started: Instant::now(),
+            reported_seconds: 0,
             steps: 0,
             discoveries: 0,
+            last_discovery: 0,
             next_id: FIRST_STEP_ID,
             repeats: 0,
             repeats_per_millisecond: 0.0,
@@ -257,7 +242,9 @@ impl<'a, 'b> Explorer<'a, 'b> {
         step: Step,
         fired_max: u64,
     ) -> Result<Observation, Stop> {
-        if self.steps >= self.budget.steps || (self.steps > 0 && !self.budget.has_time()) {
+        if !self.budget.has_steps(self.steps, self.last_discovery)
+            || (self.steps > 0 && !self.budget.has_time(self.started))
+        {
             return Err(Stop::Spent);
         }
         self.report_progress();
@@ -278,7 +265,7 @@ impl<'a, 'b> Explorer<'a, 'b> {
         };
         let before = (!facts.is_empty() && self.random.happens(5)).then(|| run.clone());
         let start_us = run.machine().time().as_micros();
-        let goes_on = |fired| fired < fired_max && self.budget.has_time();
+        let goes_on = |fired| fired < fired_max && self.budget.has_time(self.started);
         let observation =
             run.take(step, &goes_on).map_err(|cause| Stop::Found(run.finding(cause)))?;
         self.work += f64::from(run.step_cost()) * (1.0 + observation.calls.len() as f64) / 2.0;
@@ -381,19 +368,16 @@ impl<'a, 'b> Explorer<'a, 'b> {
             self.discoveries += 1;
         }
         if novelty.worth >= 1.0 {
+            self.last_discovery = self.steps;
             self.corpus.keep(run, novelty);
         }
     }
 
-    pub(super) fn steps(&self) -> u64 {
-        self.steps
-    }
-
     fn report_progress(&mut self) {
-        let elapsed = self.budget.started.elapsed();
-        if elapsed.as_secs() > self.budget.reported_seconds {
-            self.budget.reported_seconds = elapsed.as_secs();
-            (self.budget.report)(&SearchProgress {
+        let elapsed = self.started.elapsed();
+        if elapsed.as_secs() > self.reported_seconds {
+            self.reported_seconds = elapsed.as_secs();
+            (self.budget.progress.0)(&SearchProgress {
                 elapsed,
                 steps: self.steps,
                 discoveries: self.discoveries,
@@ -411,17 +395,14 @@ impl<'a, 'b> Explorer<'a, 'b> {
         SearchReport {
             seed,
             steps: self.steps,
+            last_discovery: self.last_discovery,
             invariants: BTreeSet::from_iter(invariants).into_iter().collect(),
             rules,
-            never_succeeded: self.tally.never_succeeded(),
-            not_tried: self.tally.not_tried(),
-            never_ran: self.tally.never_ran(),
-            errors_never_returned: self.tally.errors_never_returned(),
             unreached_code: coverage
                 .as_ref()
                 .map_or_else(Vec::new, |coverage| coverage.unreached(&has_counted)),
             has_coverage: coverage.is_some(),
-            bug: None,
+            ..self.tally.report()
         }
     }
 }

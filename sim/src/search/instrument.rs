@@ -18,7 +18,7 @@ use wasm_encoder::{
 };
 use wasmparser::{FunctionBody, Operator, Payload};
 
-use super::plumbing::is_plumbing;
+use super::plumbing::{is_authors, is_plumbing};
 use super::wasm_parts::WasmParts;
 
 /// Asks for the *features* that are new to this instance, and resets all counters and differences. A feature is a
@@ -78,22 +78,25 @@ pub(super) struct Instrumented {
     /// The addresses of the counters. They lie beyond the initial memory, because a larger one would keep modules in
     /// TypeScript from sharing their machine code.
     pub(super) counters: Range<usize>,
-    /// The checks in the author's files. Functions cannot be listed, because an inlined copy leaves no trace.
     pub(super) landmarks: Vec<Landmark>,
 }
 
-/// A check that can panic. The compiler may have made several copies of it.
+/// A bytecode of the author in TypeScript. In Rust, a check that can panic, of which the compiler may have made copies.
 #[derive(Debug)]
 pub(super) struct Landmark {
     pub(super) place: Place,
     /// The code has run only if one of these counters has counted.
     pub(super) counters: Vec<u32>,
+    /// False for a copy in a function that may have been generated.
+    pub(super) is_authors: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) file: String,
     pub(super) line: u32,
+    /// The address of the bytecode, or 0.
+    pub(super) address: u32,
 }
 
 /// Returns `None` if the module has no room for counters, or cannot be parsed.
@@ -104,7 +107,7 @@ pub(super) fn instrument(code: &[u8]) -> Option<Instrumented> {
         parts: &parts,
         heap_pages: room.min(HEAP_PAGES_MAX),
         counters: 0,
-        landmarks: Vec::new(),
+        landmarks: parts.bytecode_places().map(bytecode_landmark).collect(),
     };
     let helpers = writer.helpers()?;
     let mut module = wasm_encoder::Module::new();
@@ -150,6 +153,10 @@ pub(super) fn instrument(code: &[u8]) -> Option<Instrumented> {
     Some(Instrumented { code: module.finish(), counters, landmarks: writer.landmarks })
 }
 
+fn bytecode_landmark(place: Place) -> Landmark {
+    Landmark { counters: vec![place.address % COUNTER_COUNT], place, is_authors: true }
+}
+
 fn comparisons() -> impl Iterator<Item = u8> {
     (I32_EQ..=I32_GE_U).chain(I64_EQ..=I64_GE_U).chain(F64_EQ..=F64_GE)
 }
@@ -169,6 +176,7 @@ struct Position {
     predecessors: BTreeSet<u32>,
     /// For each open `block`, `loop` and `if`, the counters of the blocks that branch to it.
     labels: Vec<BTreeSet<u32>>,
+    is_authors: bool,
 }
 
 impl Position {
@@ -224,7 +232,8 @@ impl Writer<'_> {
         let mut out = code(body.range().start, operators.original_position()).to_vec();
         let operators: Vec<_> = operators.into_iter_with_offsets().collect::<Result<_, _>>()?;
         let bytecode_load = if self.parts.is_quickjs { bytecode_load(&operators) } else { None };
-        let mut position = Position::default();
+        let mut position =
+            Position { is_authors: is_authors(index, symbol), ..Position::default() };
         if counts_blocks {
             position.counter = self.count(&mut out);
         }
@@ -292,7 +301,11 @@ impl Writer<'_> {
                 if let Some(place) = self.parts.own_line(value.cast_unsigned()) {
                     let mut counters = Vec::from_iter(position.predecessors.iter().copied());
                     counters.push(position.counter);
-                    self.landmarks.push(Landmark { place, counters });
+                    self.landmarks.push(Landmark {
+                        place,
+                        counters,
+                        is_authors: position.is_authors,
+                    });
                 }
             }
             _ => {}

@@ -106,11 +106,6 @@ impl Interface {
         self.schema.jobs.keys()
     }
 
-    /// Returns the codes and names of the module's named errors.
-    pub(super) fn errors(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.schema.errors.iter().map(|error| (u64::from(error.code), error.name.as_str()))
-    }
-
     /// Returns true if a payload can have a field with this name. A single argument has the name of its function.
     pub(super) fn has_field(&self, name: &str) -> bool {
         let mut is_found = self.functions.iter().any(|function| function.id.name == name);

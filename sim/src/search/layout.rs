@@ -10,7 +10,7 @@ use quorate_schema::{Field, KeyType, Type};
 use quorate_upgrade::declared::Declared;
 use serde_json::Value;
 
-use super::hash::{hash, stem};
+use super::hash::{hash, mix, stem};
 use super::needs::Facts;
 
 /// A longer value is not parsed.
@@ -23,6 +23,8 @@ pub(super) struct Layout {
     pub(super) timers: BTreeSet<String>,
     /// The hashes of the names of all stored fields and variants. Any other string in a row is data.
     words: BTreeSet<u64>,
+    /// The variants of the author's enums for a report, by the hashes of their collection and of each name.
+    pub(super) variants: BTreeMap<u64, String>,
     facts: RefCell<BTreeMap<u64, Facts>>,
 }
 
@@ -48,7 +50,7 @@ pub(super) struct Row {
 
 impl Layout {
     pub(super) fn add(&mut self, declared: &[Declared]) {
-        for Declared { name, kind, row_marker, key, row_type, .. } in declared {
+        for Declared { name, kind, row_marker, key, codec, row_type, .. } in declared {
             match kind.as_str() {
                 _ if name.starts_with(RESERVED_PREFIX) => {}
                 "timers" => drop(self.timers.insert(name.clone())),
@@ -61,7 +63,15 @@ impl Layout {
                         key_types: key_types.collect(),
                     };
                     self.collections.insert(name.as_bytes().to_vec(), collection);
-                    row_type.walk("", &mut |_, part| {
+                    let shows_variants = codec == "json" && !matches!(&**kind, "jobs" | "outbox");
+                    row_type.walk(name, &mut |path, part| {
+                        if shows_variants && let Type::Enum(variants) = part {
+                            for variant in variants {
+                                let ids = variant.names().map(|word| mix(hash(name), hash(word)));
+                                let label = format!("{path} = {}", variant.name);
+                                self.variants.extend(ids.map(|id| (id, label.clone())));
+                            }
+                        }
                         if let Type::Object(members) | Type::Enum(members) = part {
                             self.words.extend(members.iter().flat_map(Field::names).map(hash));
                         }

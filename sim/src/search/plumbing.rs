@@ -25,6 +25,14 @@ pub(super) fn is_plumbing(index: u32, symbol: Option<&str>) -> bool {
     PARTS.iter().any(|part| name.contains(part))
 }
 
+/// Returns false for the library, and for generic functions and methods of traits, which may hold the code of a derive.
+pub(super) fn is_authors(index: u32, symbol: Option<&str>) -> bool {
+    let name = function_name(index, symbol);
+    // The method of a type begins with a bracket, as in `<bank::Bank>::pay`.
+    !name.trim_start_matches('<').contains(['<', ' ']) && !name.contains("quorate_guest::")
+        || symbol.is_none()
+}
+
 /// Removes the generic arguments. A function that only mentions a codec there may hold the author's inlined code.
 fn without_arguments(name: &str) -> String {
     let name = name.replace("->", "");
@@ -58,6 +66,14 @@ mod tests {
         ] {
             assert!(is_plumbing(0, Some(symbol)), "{symbol}");
         }
+    }
+
+    #[test]
+    fn derived_and_generic_functions_are_not_the_authors() {
+        let is_authors = |symbol| is_authors(0, Some(symbol));
+        assert!(is_authors("_RNvMs6_CseWPGhTy1XN1_2rsNtB5_9Wholesale4sums"));
+        assert!(!is_authors("<bank::Line as schemars::JsonSchema>::json_schema"));
+        assert!(!is_authors("<schemars::SchemaGenerator>::subschema_for::<bank::Line>"));
     }
 
     #[test]

@@ -7,29 +7,31 @@ use crate::failure::{Problem, StartError};
 use crate::machine::BrokenInvariant;
 
 /// The result of a [`Search`](crate::Search). Its text is a valid script: all lines but those of a bug are comments.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SearchReport {
     /// The seed that repeats this search.
     pub seed: u64,
     /// The number of steps that were tried, without those for shrinking.
     pub steps: u64,
+    /// The number of the last step that has reached something new.
+    pub last_discovery: u64,
     /// The names of the module's invariants.
     pub invariants: Vec<String>,
-    /// The names of the simulation's rules.
+    /// The names of the module's rules.
     pub rules: Vec<String>,
     /// The functions that no call has got through. The search says nothing about their effects.
     pub never_succeeded: Vec<UnreachedFunction>,
     /// The parts of the module that the search has not run, such as `message credit`, or `upgrade` in a short search.
     pub not_tried: Vec<String>,
-    /// The timers, schedules and hooks that never ran, such as `timer reminders`.
+    /// The timers, schedules and reports of workers that never ran, such as `timer reminders`.
     pub never_ran: Vec<String>,
     /// The named errors that no call has returned. Native code does not list its errors.
     pub errors_never_returned: Vec<String>,
-    /// In a compiled module in Rust, the author's lines whose checks never ran in full, such as `src/lib.rs:27`.
-    ///
-    /// A check is an assertion, an `unwrap`, an index or arithmetic that can overflow. Other lines leave no trace in the
-    /// module, so a line that is missing here need not have run.
+    /// The variants of stored enums that no step has written, such as `orders.state = Cancelled`.
+    pub variants_never_stored: Vec<String>,
+    /// In a compiled module, the author's lines that never ran in full, such as `src/lib.rs:27` or `src/module.ts:40-44`.
+    /// In Rust, only a line that can panic leaves a trace, so a line that is missing here may not have run.
     pub unreached_code: Vec<String>,
     /// True if the coverage of the module's code has guided the whole search.
     pub has_coverage: bool,
@@ -135,13 +137,19 @@ impl fmt::Display for UnreachedFunction {
 
 impl SearchReport {
     fn summary(&self) -> String {
-        let Self { seed, steps, .. } = self;
+        let Self { seed, steps, last_discovery, .. } = self;
         if let Some(Bug { cause, .. }) = &self.bug {
             return format!("{cause}\nfound after {steps} steps with the seed {seed}");
         }
         let mut text = format!("no bug in {steps} steps with the seed {seed}");
+        text += &match steps - last_discovery {
+            stale if stale >= *last_discovery => format!("\nthe last {stale} reached nothing new"),
+            _ => {
+                format!("\nstep {last_discovery} still reached something new, so search for longer")
+            }
+        };
         if self.invariants.is_empty() && self.rules.is_empty() {
-            text += "\nthe module has no invariants, so only traps and failed hooks count";
+            text += "\nthe module has no invariants or rules, so only traps and failed hooks count";
         }
         if !self.has_coverage {
             text += "\nwithout coverage of the code, the search has followed only writes, results and log lines";
@@ -152,7 +160,8 @@ impl SearchReport {
             ("not tried", &self.not_tried),
             ("never ran", &self.never_ran),
             ("errors that no call returned", &self.errors_never_returned),
-            ("lines whose checks never ran in full", &self.unreached_code),
+            ("variants that no step stored", &self.variants_never_stored),
+            ("lines that never ran in full", &self.unreached_code),
         ] {
             if !names.is_empty() {
                 text += &format!("\n{title}: {}", names.join(", "));

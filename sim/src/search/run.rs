@@ -135,6 +135,7 @@ pub(super) struct Observation {
     pub(super) outcome: Outcome,
     pub(super) has_changed_state: bool,
     pub(super) calls: Vec<SeenCall>,
+    pub(super) rows: Vec<WrittenRow>,
     pub(super) features: Vec<Feature>,
 }
 
@@ -574,7 +575,7 @@ impl<'a> Run<'a> {
             }
         }
         taken.events.iter().for_each(|event| self.memory.add(event));
-        Ok(Observation { outcome, has_changed_state, calls, features })
+        Ok(Observation { outcome, has_changed_state, calls, rows, features })
     }
 }
 

@@ -73,6 +73,7 @@ pub(super) struct Signals {
 }
 
 /// A row that a call has written.
+#[derive(Debug)]
 pub(super) struct WrittenRow {
     /// The hash of the key.
     pub(super) key: u64,

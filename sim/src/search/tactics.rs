@@ -100,7 +100,7 @@ impl Subject {
     }
 }
 
-impl<'a> Explorer<'a, '_> {
+impl<'a> Explorer<'a> {
     pub(super) fn lead(&mut self, tactic: Tactic) -> Result<(), Stop> {
         let is_kept = !matches!(tactic, Tactic::Begin | Tactic::Deadlines);
         let mut run = if is_kept { self.kept_run() } else { self.new_run() };
@@ -143,7 +143,7 @@ impl<'a> Explorer<'a, '_> {
                 self.repair(run, call, failure.code())?;
             }
         }
-        if self.steps() >= STEPS_BEFORE_PURSUIT {
+        if self.steps >= STEPS_BEFORE_PURSUIT {
             self.pursue_timer(run)?;
         }
         Ok(())
@@ -336,7 +336,7 @@ impl<'a> Explorer<'a, '_> {
         let mut variation = self.variation(&steps, &call);
         let mut successes = 0;
         let mut refusals = 0;
-        let first_step = self.steps();
+        let first_step = self.steps;
         while successes < rounds && refusals < REFUSALS_MAX {
             if self.round(&mut run, &variation, successes + u64::from(refusals) + 1)? {
                 successes += 1;
@@ -348,7 +348,7 @@ impl<'a> Explorer<'a, '_> {
                 }
             }
         }
-        self.spend(function, self.steps() - first_step);
+        self.spend(function, self.steps - first_step);
         self.spend(!function, successes / 34);
         self.judge(&run, Feature::new(Signal::Footprint, function, bucket(successes)));
         if successes > 2 {

@@ -1,4 +1,4 @@
-//! Notes which functions, timers and hooks have run, so that the report can name the others.
+//! Notes which functions, timers and variants the steps have reached, so that the report can name the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,30 +7,31 @@ use quorate_core::module_input::tag;
 use quorate_layout::calls::JOB_FUNCTION;
 use quorate_layout::names::SCHEDULE_PREFIX;
 
-use super::interface::{FunctionId, Interface};
+use super::hash::{hash, mix};
+use super::interface::Interface;
 use super::knowledge::Knowledge;
-use super::layout::{Layout, timer_kind};
-use super::report::UnreachedFunction;
+use super::layout::{Layout, Row, timer_kind};
+use super::report::{SearchReport, UnreachedFunction};
 use super::run::{Observation, Outcome};
-use super::step::{Action, Call};
+use super::step::{Action, Call, parts};
 use crate::failure::Problem;
 use crate::machine::SimMachine;
 
-const SESSION_START: &str = "the hook for a new session";
-const SESSION_END: &str = "the hook for the end of a session";
-const ACKNOWLEDGEMENT: &str = "the hook for an acknowledgement";
 const UPGRADE: &str = "upgrade";
 
 #[derive(Debug)]
 pub(super) struct Tally {
-    has_success: bool,
-    unreached: Vec<(FunctionId, UnreachedFunction)>,
+    pub(super) has_success: bool,
+    /// Each function has its hash.
+    unreached: Vec<(u64, UnreachedFunction)>,
     /// For each kind of timer that is declared or was set, whether one has fired.
     timers: BTreeMap<Vec<u8>, bool>,
-    /// For each hook that the module may have, whether it has run.
-    hooks: BTreeMap<String, bool>,
+    /// The reports of workers that the module has not accepted yet.
+    job_reports: BTreeSet<String>,
+    /// The part of [`Layout::variants`] that no row has had.
+    variants: BTreeMap<u64, String>,
     /// The named errors that no call has returned, by code.
-    errors: BTreeMap<u64, String>,
+    errors: BTreeMap<u32, String>,
     not_tried: BTreeSet<String>,
 }
 
@@ -43,21 +44,18 @@ impl Tally {
     ) -> Result<Self, Problem> {
         let mut unreached = Vec::new();
         for function in knowledge.interfaces().flat_map(|interface| &interface.functions) {
-            if unreached.iter().all(|(known, _)| *known != function.id) {
+            if unreached.iter().all(|(known, _)| *known != function.hash) {
                 let name = function.id.name.clone();
-                unreached.push((
-                    function.id.clone(),
-                    UnreachedFunction { name, calls: 0, last_error: None },
-                ));
+                let uncalled = UnreachedFunction { name, calls: 0, last_error: None };
+                unreached.push((function.hash, uncalled));
             }
         }
         let declared = layout.timers.iter().map(|name| name.as_bytes().to_vec());
         let waiting = start.timers()?.into_iter().map(|(_, key)| timer_kind(&key).to_vec());
-        let mut hooks = vec![SESSION_START.to_owned(), SESSION_END.to_owned()];
-        for jobs in knowledge.interfaces().flat_map(Interface::jobs) {
-            hooks.extend(["done", "given-up"].map(|outcome| job_hook(jobs, outcome)));
-        }
-        let errors = knowledge.interfaces().flat_map(Interface::errors);
+        let jobs = knowledge.interfaces().flat_map(Interface::jobs);
+        let job_reports =
+            jobs.flat_map(|jobs| ["done", "given-up"].map(|end| job_report(jobs, end)));
+        let errors = knowledge.interfaces().flat_map(|interface| &interface.schema.errors);
         let messages = knowledge.interfaces().flat_map(Interface::messages);
         let mut not_tried = BTreeSet::from_iter(messages.map(|name| format!("message {name}")));
         if has_upgrade {
@@ -67,8 +65,9 @@ impl Tally {
             has_success: false,
             unreached,
             timers: declared.chain(waiting).map(|kind| (kind, false)).collect(),
-            hooks: hooks.into_iter().map(|hook| (hook, false)).collect(),
-            errors: errors.map(|(code, name)| (code, name.to_owned())).collect(),
+            job_reports: job_reports.collect(),
+            variants: layout.variants.clone(),
+            errors: errors.map(|error| (error.code, error.name.clone())).collect(),
             not_tried,
         })
     }
@@ -77,43 +76,42 @@ impl Tally {
         match action {
             Action::Call(call) => self.count_call(call, &observation.outcome),
             Action::Upgrade => drop(self.not_tried.remove(UPGRADE)),
-            // The hook has run even if it has refused the session.
-            Action::Session { .. } => self.note_hook(SESSION_START),
             _ => {}
         }
         if let Outcome::Refused(failure) = &observation.outcome
             && let Some(code) = failure.code()
         {
-            self.errors.remove(&code.into());
+            self.errors.remove(&code);
         }
         for call in &observation.calls {
-            match call.tag {
-                tag::TIMER => drop(self.timers.insert(timer_kind(&call.timer).to_vec(), true)),
-                tag::SESSION_EXPIRED => self.note_hook(SESSION_END),
-                tag::REQUEST_ACKNOWLEDGED => self.note_hook(ACKNOWLEDGEMENT),
-                _ => {}
+            if call.tag == tag::TIMER {
+                self.timers.insert(timer_kind(&call.timer).to_vec(), true);
             }
             for effect in &call.effects {
-                match effect {
-                    Effect::SetTimer { key, .. } => {
-                        self.timers.entry(timer_kind(key).to_vec()).or_default();
-                    }
-                    Effect::Request { .. } => {
-                        self.hooks.entry(ACKNOWLEDGEMENT.to_owned()).or_default();
-                    }
-                    _ => {}
+                if let Effect::SetTimer { key, .. } = effect {
+                    self.timers.entry(timer_kind(key).to_vec()).or_default();
+                }
+            }
+        }
+        if !self.variants.is_empty() {
+            observation.rows.iter().for_each(|written| self.count_variants(&written.row));
+        }
+    }
+
+    /// In JSON, a variant is a string or the name of a field.
+    fn count_variants(&mut self, row: &Row) {
+        for part in parts(&row.value, "", "") {
+            for word in [part.field].into_iter().chain(part.value.as_str()) {
+                if let Some(label) = self.variants.remove(&mix(row.collection, hash(word))) {
+                    self.variants.retain(|_, alias| *alias != label);
                 }
             }
         }
     }
 
-    fn note_hook(&mut self, hook: &str) {
-        self.hooks.insert(hook.to_owned(), true);
-    }
-
     fn count_call(&mut self, call: &Call, outcome: &Outcome) {
         let name = &call.function.name;
-        let position = self.unreached.iter().position(|(id, _)| *id == call.function);
+        let position = self.unreached.iter().position(|(id, _)| *id == call.function.hash());
         match (outcome, position) {
             (Outcome::Succeeded, Some(position)) => {
                 self.has_success = true;
@@ -127,15 +125,9 @@ impl Tally {
             _ => {}
         }
         if let (Outcome::Succeeded, Some(jobs)) = (outcome, name.strip_prefix(JOB_FUNCTION)) {
-            self.note_hook(&job_hook(
-                jobs,
-                call.payload[name]["outcome"].as_str().unwrap_or_default(),
-            ));
+            let outcome = call.payload[name]["outcome"].as_str().unwrap_or_default();
+            self.job_reports.remove(&job_report(jobs, outcome));
         }
-    }
-
-    pub(super) fn has_success(&self) -> bool {
-        self.has_success
     }
 
     pub(super) fn has_fired(&self, timer: &[u8]) -> bool {
@@ -146,7 +138,7 @@ impl Tally {
         self.unreached.iter().map(|(_, function)| function.clone()).collect()
     }
 
-    pub(super) fn never_ran(&self) -> Vec<String> {
+    fn never_ran(&self) -> Vec<String> {
         // The kind of the library's own timers is empty.
         let timers =
             self.timers.iter().filter(|(kind, has_fired)| !**has_fired && !kind.is_empty());
@@ -154,19 +146,23 @@ impl Tally {
             Some(name) => format!("schedule {}", name.escape_ascii()),
             None => format!("timer {}", kind.escape_ascii()),
         });
-        let hooks = self.hooks.iter().filter(|(_, has_run)| !**has_run);
-        timers.chain(hooks.map(|(hook, _)| hook.clone())).collect()
+        timers.chain(self.job_reports.iter().cloned()).collect()
     }
 
-    pub(super) fn errors_never_returned(&self) -> Vec<String> {
-        self.errors.values().cloned().collect()
-    }
-
-    pub(super) fn not_tried(&self) -> Vec<String> {
-        self.not_tried.iter().cloned().collect()
+    /// Returns a report with the parts of the module that no step has reached.
+    pub(super) fn report(&self) -> SearchReport {
+        let variants = BTreeSet::from_iter(self.variants.values().cloned());
+        SearchReport {
+            never_succeeded: self.never_succeeded(),
+            not_tried: self.not_tried.iter().cloned().collect(),
+            never_ran: self.never_ran(),
+            errors_never_returned: self.errors.values().cloned().collect(),
+            variants_never_stored: variants.into_iter().collect(),
+            ..SearchReport::default()
+        }
     }
 }
 
-fn job_hook(jobs: &str, outcome: &str) -> String {
+fn job_report(jobs: &str, outcome: &str) -> String {
     format!("the report `{outcome}` for a job of {jobs}")
 }

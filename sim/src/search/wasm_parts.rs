@@ -29,6 +29,8 @@ pub(super) struct WasmParts<'a> {
     /// The symbols of functions, by index.
     pub(super) names: BTreeMap<u32, &'a str>,
     pub(super) is_quickjs: bool,
+    /// For each file and line in TypeScript, the addresses of its bytecode (guest-sdk/typescript/runtime/lines.mjs).
+    lines: BTreeMap<String, BTreeMap<u32, Vec<u32>>>,
     /// The initial content of the memory, by address.
     data: BTreeMap<u32, &'a [u8]>,
 }
@@ -69,6 +71,9 @@ impl<'a> WasmParts<'a> {
                 let manifest: Value = serde_json::from_slice(section.data()).ok()?;
                 self.is_quickjs = manifest.get("quickjs").is_some();
             }
+            Payload::CustomSection(section) if section.name() == "quorate_lines" => {
+                self.lines = serde_json::from_slice(section.data()).unwrap_or_default();
+            }
             Payload::CustomSection(section) if section.name() == "name" => {
                 for names in NameSectionReader::new(BinaryReader::new(section.data(), 0)) {
                     if let Ok(Name::Function(names)) = names {
@@ -82,6 +87,13 @@ impl<'a> WasmParts<'a> {
         Some(())
     }
 
+    pub(super) fn bytecode_places(&self) -> impl Iterator<Item = Place> {
+        self.lines.iter().flat_map(|(file, lines)| {
+            let all = lines.iter().flat_map(|(&line, all)| all.iter().map(move |&at| (line, at)));
+            all.map(move |(line, address)| Place { file: file.clone(), line, address })
+        })
+    }
+
     /// Returns the line, if `address` is that of a `core::panic::Location` in the author's files. It consists of the
     /// address and the length of a path, a line and a column.
     pub(super) fn own_line(&self, address: u32) -> Option<Place> {
@@ -91,7 +103,7 @@ impl<'a> WasmParts<'a> {
         let file = str::from_utf8(path).ok()?;
         let is_own =
             file.ends_with(".rs") && !FOREIGN_PATHS.iter().any(|start| file.starts_with(start));
-        if is_own { Some(Place { file: file.to_owned(), line }) } else { None }
+        if is_own { Some(Place { file: file.to_owned(), line, address: 0 }) } else { None }
     }
 
     fn bytes_at(&self, address: u32, length: usize) -> Option<&'a [u8]> {

@@ -1,6 +1,8 @@
 //! The parts of the search that go beyond chance: coverage, distant timers, the data at the start, and the report.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
@@ -118,10 +120,28 @@ fn report_names_the_timers_and_schedules_that_never_ran() {
 fn time_or_steps_end_the_search_whichever_comes_first() {
     let search = || only(&Sim::native::<Library>(), &["wait", "import"]);
     assert_eq!(search().time(DAY).steps(300).run(), search().steps(300).run());
-    match search().time(Duration::ZERO).try_run() {
-        Ok(report) => assert_eq!(report.steps, 1),
-        Err(error) => assert!(matches!(error, SearchError::NothingSucceeded(_)), "{error}"),
+    let stopped = search().stop_on(Arc::new(AtomicBool::new(true)));
+    for at_once in [search().time(Duration::ZERO), stopped] {
+        match at_once.try_run() {
+            Ok(report) => assert_eq!(report.steps, 1),
+            Err(error) => assert!(matches!(error, SearchError::NothingSucceeded(_)), "{error}"),
+        }
     }
+}
+
+#[test]
+#[ignore = "soak"]
+fn search_ends_once_nothing_is_new() {
+    let report = Search::new(&module_of_a_number("")).until_nothing_is_new().run();
+    assert_eq!(report.steps - report.last_discovery, 20_000);
+    assert!(report.to_string().contains("the last 20000 reached nothing new"), "{report}");
+}
+
+#[test]
+fn report_names_the_variants_that_no_step_stored() {
+    let report = Search::new(&Sim::native::<Office>()).except(["approve"]).steps(500).run();
+    let expected = ["invoices.stage = Approved", "invoices.stage = Paid"];
+    assert_eq!(report.variants_never_stored, expected);
 }
 
 #[derive(PartialEq, Row, JsonSchema)]

@@ -172,6 +172,11 @@ fn search_writes_a_script_that_replays_and_runs_in_tests() {
         command
     };
     assert_ends(&mut search("--except=forge --steps=100"), 0, "no bug in 100 steps");
+    // Only `cause` leads into the loops of the invariant `ends`.
+    let line = 1 + BANK.lines().position(|line| line.contains("turn < 20_000")).unwrap();
+    let unreached = format!("-{line}\n");
+    assert_ends(&mut search("--except=forge --steps=300"), 0, &unreached);
+    assert_ends(&mut search("--except=forge --steps=300"), 0, "trouble = poll, trouble = slow");
     assert_ends(&mut search("--value=cent=5"), 2, "field named `cent`");
     assert_ends(&mut search("-o json"), 1, r#""bug":"the invariant total-is-the-sum fails"#);
 

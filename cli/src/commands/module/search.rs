@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::ArgPredicate;
 use quorate_operator::Progress as _;
 use quorate_sim::{Search, SearchError, SearchReport, SimMachine, script};
 use serde::{Deserialize, Serialize};
@@ -16,16 +16,22 @@ use super::run::{SCRIPT_BYTES_MAX, start_simulation};
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::admission::{simulator_for, start_error};
 use crate::module_file::read_module;
+use crate::online::block_on;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::terminal::input::read_text;
 use crate::terminal::output::{log_to_stderr, print_result};
 use crate::terminal::progress::ProgressBar;
+use crate::terminal::signals::Signals;
+
+/// The longest time of a search without `--steps` and `--time`.
+const DEFAULT_TIME: Duration = Duration::from_secs(30);
 
 pub(crate) const HELP: &str = "\
 Takes steps in the simulator: calls, sessions that begin and end, and passing time. It keeps and
-varies the steps that reach new code. Exit code 1 if a step breaks an invariant, traps, or makes a
-hook or the upgrade fail. The output is then a short script, which `quorate module run` replays.
-Otherwise it lists what the search has not reached.
+varies the steps that reach new code. By default, it ends after 30 s, or once it finds nothing new.
+Exit code 1 if a step breaks an invariant or a rule, traps, or makes a hook or the upgrade fail. The
+output is then a short script, which `quorate module run` replays. Otherwise it lists what the
+search has not reached, also after Ctrl-C.
 
 Examples:
   quorate module search target/seats.wasm > bug.jsonl
@@ -42,9 +48,8 @@ pub(crate) struct ModuleSearchArgs {
     /// The same seed gives the same steps
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
-    /// Number of steps to try; with --time, there is no default
+    /// Try this many steps
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(default_value = "10000", default_value_if("time", ArgPredicate::IsPresent, None))]
     steps: Option<u64>,
     /// Search for this long, such as 60s
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
@@ -130,6 +135,7 @@ impl SearchSettings {
 pub(super) struct SearchOutput {
     seed: String,
     steps: u64,
+    last_discovery: u64,
     invariants: Vec<String>,
     rules: Vec<String>,
     /// The last error of each function that never succeeded.
@@ -137,6 +143,7 @@ pub(super) struct SearchOutput {
     not_tried: Vec<String>,
     never_ran: Vec<String>,
     errors_never_returned: Vec<String>,
+    variants_never_stored: Vec<String>,
     unreached_code: Vec<String>,
     has_coverage: bool,
     /// Null if the search has found no bug, as is `script`.
@@ -153,11 +160,13 @@ impl From<SearchReport> for SearchOutput {
         Self {
             seed: report.seed.to_string(),
             steps: report.steps,
+            last_discovery: report.last_discovery,
             invariants: report.invariants,
             rules: report.rules,
             not_tried: report.not_tried,
             never_ran: report.never_ran,
             errors_never_returned: report.errors_never_returned,
+            variants_never_stored: report.variants_never_stored,
             unreached_code: report.unreached_code,
             has_coverage: report.has_coverage,
             never_succeeded: unreached
@@ -193,15 +202,25 @@ pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
         settings.values.entry(name).or_default().push(value);
     }
     let failed_file = args.upgrade.as_deref().unwrap_or(&args.file);
-    let mut report = with_progress(settings.prepare(&machine), options)
-        .map_err(|error| failed(failed_file, error))?;
+    let mut search = settings.prepare(&machine);
+    if args.steps.is_none() && args.time.is_none() {
+        search = search.time(DEFAULT_TIME).until_nothing_is_new();
+    }
+    let bar = Arc::new(ProgressBar::new(options));
+    let ending = block_on(until_signal(with_progress(search, &bar)));
+    bar.end();
+    let (mut report, exit) = match ending? {
+        Ending::Finished(result) => (result.map_err(|error| failed(failed_file, error))?, Exit::OK),
+        Ending::Stopped(exit, Some(report)) => (report, exit),
+        Ending::Stopped(exit, None) => return Ok(exit),
+    };
     if let Some(bug) = &mut report.bug {
         bug.script.insert_str(0, &opening);
     }
     let output = SearchOutput::from(report);
     print_result(&output, |output| output.text.clone(), options)?;
     match output.bug {
-        None => Ok(Exit::OK),
+        None => Ok(exit),
         Some(cause) => Err(CliError::refused(Slug::ScriptFailed, cause).hint(format!(
             "save the output, and replay it with `quorate module run {} --script FILE`",
             args.file.display()
@@ -237,16 +256,39 @@ fn absolute(path: &Path) -> Result<PathBuf> {
 }
 
 /// Without a terminal, the search prints a line now and then.
-fn with_progress(search: Search, options: &GlobalArgs) -> Result<SearchReport, SearchError> {
-    let bar = Arc::new(ProgressBar::new(options));
+fn with_progress(search: Search, bar: &Arc<ProgressBar>) -> Search {
     if !bar.is_shown() {
-        return search.try_run();
+        return search;
     }
     bar.begin(0, "compiling the module with counters");
-    let shown = Arc::clone(&bar);
-    let report = search.progress(move |progress| shown.set_message(progress.to_string())).try_run();
-    bar.end();
-    report
+    let bar = Arc::clone(bar);
+    search.progress(move |progress| bar.set_message(progress.to_string()))
+}
+
+enum Ending {
+    Finished(Result<SearchReport, SearchError>),
+    /// A signal has stopped the search. There is no report if it has tested nothing yet.
+    Stopped(Exit, Option<SearchReport>),
+}
+
+/// After a signal, waits for the report, which may take the rest of a compilation or of shrinking. A second signal does not wait.
+async fn until_signal(search: Search) -> Result<Ending> {
+    let mut signals = Signals::new()?;
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let search = search.stop_on(Arc::clone(&is_stopped));
+    let running = tokio::task::spawn_blocking(|| search.try_run());
+    let mut result = std::pin::pin!(async {
+        running.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    });
+    let exit = tokio::select! {
+        result = &mut result => return Ok(Ending::Finished(result)),
+        exit = signals.next() => exit,
+    };
+    is_stopped.store(true, Ordering::Relaxed);
+    tokio::select! {
+        result = result => Ok(Ending::Stopped(exit, result.ok())),
+        _ = signals.next() => Ok(Ending::Stopped(exit, None)),
+    }
 }
 
 fn failed(file: &Path, error: SearchError) -> CliError {
