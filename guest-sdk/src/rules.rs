@@ -327,7 +327,8 @@ pub(crate) fn answer<M: Module>(host: &dyn Host, input: &[u8]) -> Result<Vec<u8>
     let record = StepRecord::decode(input).expect(AS_SPECIFIED);
     let before = StateHost { host, selector: BEFORE_STEP_KEY };
     let after = StateHost { host, selector: AFTER_STEP_KEY };
-    let header = Header { is_step: false, ..record.header.clone() };
+    let mut header = record.header.clone();
+    header.is_step = false;
     let step = Step::<M> {
         before: ReadContext::new::<M>(&before, header.clone()),
         after: ReadContext::new::<M>(&after, header),

@@ -77,7 +77,9 @@ impl SimMachine {
     /// Returns the collections that the active module declares.
     #[doc(hidden)]
     pub fn declared(&self) -> Result<Vec<Declared>, Problem> {
-        Ok(declared::collections(&*self.state_of_module()?, &*self.library)?.unwrap_or_default())
+        let declared = declared::collections(&*self.state_of_module()?, &*self.library)?;
+        self.library.take_notes();
+        Ok(declared.unwrap_or_default())
     }
 
     /// Applies a correction.

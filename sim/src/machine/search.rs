@@ -6,7 +6,6 @@ use quorate_core::context::Effect;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
 use quorate_core::{query, stored_modules};
-use quorate_upgrade::declared::{self, Declared};
 
 use super::{SimMachine, failure_of};
 use crate::failure::Problem;
@@ -29,13 +28,6 @@ impl SimMachine {
 
     pub(crate) fn has_json_payloads(&self) -> Result<bool, Problem> {
         Ok(self.active()?.manifest.codec == "json")
-    }
-
-    /// Returns the collections, indexes and timers that the active module declares.
-    pub(crate) fn declared(&self) -> Result<Vec<Declared>, Problem> {
-        let declared = declared::collections(&*self.state, &*self.library)?;
-        self.library.take_notes();
-        Ok(declared.unwrap_or_default())
     }
 
     /// Returns the due time in microseconds, and the key, of the module's next timers.
