@@ -156,6 +156,51 @@ async fn seat_of_an_answering_node_is_not_given_away() {
     assert!(!original.has_failed());
 }
 
+/// Restarts the nodes 1 and 3, and lets a new leader serve for a while.
+async fn restart_the_others(cluster: &mut Cluster, started_at: Instant) {
+    let disks = [(1, cluster.kill_node(1).await), (3, cluster.kill_node(3).await)];
+    // The simulated wall clock begins anew with each start.
+    let passed_us = started_at.elapsed().as_micros() as i64;
+    for (node, disk) in disks {
+        let set_clock =
+            |setup: &mut NodeSetup| setup.environment.driver.shift_wall_clock(passed_us);
+        cluster.try_start_node(node, disk, set_clock).await.unwrap();
+    }
+    sleep(Duration::from_secs(10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn seat_is_taken_although_all_nodes_keep_restarting() {
+    let started_at = Instant::now();
+    let mut cluster = start().await;
+    let wiped_at = Instant::now();
+    wipe(&mut cluster, 2).await;
+    while !is_admitted(&cluster, 2) {
+        assert!(wiped_at.elapsed() < 2 * LONG_SILENCE, "each leader waits anew");
+        restart_the_others(&mut cluster, started_at).await;
+    }
+    assert!(wiped_at.elapsed() > Duration::from_secs(29));
+    assert_eq!(take_seat(&mut cluster, 2).await, 1002);
+    cluster.wait_for_members(&[1, 3, 1002]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_for_a_seat_begins_anew_once_its_node_has_answered() {
+    let mut cluster = start().await;
+    let former = cluster.kill_node(2).await;
+    cluster.start_node(2, MemoryDisk::new()).await;
+    sleep(Duration::from_secs(20)).await;
+    cluster.kill_node(2).await;
+    cluster.start_node(2, former).await;
+    sleep(LONG_SILENCE).await;
+    assert_eq!(cluster.hosts[&1].group.members().list().await.unwrap().len(), 3);
+
+    let wiped_at = Instant::now();
+    wipe(&mut cluster, 2).await;
+    take_seat(&mut cluster, 2).await;
+    assert!(wiped_at.elapsed() > Duration::from_secs(29));
+}
+
 #[tokio::test(start_paused = true)]
 async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     let mut cluster = start().await;

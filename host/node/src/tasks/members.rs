@@ -238,7 +238,7 @@ impl Members {
             voters: &membership.voters,
             members: &membership.members,
             answering: status.answering.iter().copied().chain([own]).collect(),
-            silent: self.silence.silent_members(&self.node),
+            silent: self.silence.silent_members(&self.node, self.node.settings.tuning.seat_silence),
             behind: behind.collect(),
             now_us: self.passed_us(),
         }

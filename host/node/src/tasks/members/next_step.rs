@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_core::records::{MembershipPlan, PlannedMember};
-use quorate_core::seat::SEAT_KEY;
+use quorate_core::seat::{SEAT_KEY, seat_of};
 use quorate_raft::membership::{MembershipChange, Voters};
 use quorate_raft::types::{Member, NodeId};
 
 use super::NOBODY;
+use super::seats::occupants;
 
 /// The cluster as the leader sees it.
 #[derive(Debug, Clone)]
@@ -116,6 +117,14 @@ impl Seen<'_> {
             && self.answering.contains(&planned.replaces)
     }
 
+    /// Returns true for an id that was reserved for the successor of a node that answers again.
+    fn is_void_claim(&self, node: NodeId, planned: &PlannedMember) -> bool {
+        let occupants = occupants(self.plan, self.members, seat_of(node));
+        planned.join_key == SEAT_KEY
+            && !self.members.contains_key(&node)
+            && occupants.iter().any(|occupant| self.answering.contains(occupant))
+    }
+
     /// Returns the voters that the cluster should have now.
     fn wanted_voters(&self) -> BTreeSet<NodeId> {
         // Raft has two sets of voters while they change, but here no change is under way, so this is the only set.
@@ -202,13 +211,14 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     Some(Step::ChangeMembership(MembershipChange::RemoveLearners(removed)))
 }
 
-/// Returns the plan without finished or abandoned replacements and expired reservations, or `None` if it has none.
+/// Returns the plan without finished or abandoned replacements and expired or void reservations, or `None` if it has none.
 fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
     let mut next = seen.plan.clone();
     next.members.retain(|node, planned| {
         let has_left = !seen.voters.contains(*node) && seen.must_leave(*node);
         let is_expired = planned.join_until_us < seen.now_us && !seen.members.contains_key(node);
-        !has_left && !is_expired && !seen.is_abandoned(*node, planned)
+        let is_void = seen.is_abandoned(*node, planned) || seen.is_void_claim(*node, planned);
+        !has_left && !is_expired && !is_void
     });
     let remaining: BTreeSet<NodeId> = next.members.keys().copied().collect();
     for planned in next.members.values_mut() {

@@ -7,8 +7,10 @@
 //!
 //! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it.
 //! - *Open*: the plan has reserved an id, and the node that asks gets it. It joins as a learner.
-//! - *Occupied*: a member has the seat. If a different data directory asks, and the member has been silent for long
-//!   enough, the leader opens the seat by itself. The new node then replaces the old one, and takes over its vote.
+//! - *Occupied*: a member has the seat, and no other data directory gets it while that member answers.
+//! - *Claimed*: the member does not answer, and a different data directory has asked, so the plan has reserved an id for
+//!   it. Once the member has been silent for long enough, the new node replaces it, and takes over its vote. If the
+//!   member answers, the claim is dropped. The claim is replicated, so elections and restarts do not prolong the wait.
 //!
 //! The leader first reserves the id in the plan, and then adds the node to Raft's membership. If it fails between the
 //! two steps, the next leader finds the reservation.
@@ -20,8 +22,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::query;
-use quorate_core::records::MembershipPlan;
-use quorate_core::seat::{SEAT_KEY, reserve, seat_of};
+use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_core::seat::{RESERVATION_TIME, SEAT_KEY, reserve, seat_of};
 use quorate_raft::membership::{Membership, MembershipChange};
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{NodeName, SeatAnswer, SeatRequest};
@@ -85,8 +87,10 @@ impl Members {
 
         // Confirm the leadership and apply all committed entries, so that the plan below is the newest one.
         consensus.read_index().await?;
-        let silent = self.silence.silent_members(&self.node);
-        let plan = self.plan_of_this_cluster()?;
+        let silence = settings.tuning.seat_silence;
+        let absent = self.silence.silent_members(&self.node, settings.timing.silence_max());
+        let silent = self.silence.silent_members(&self.node, silence);
+        let mut plan = self.plan_of_this_cluster()?;
         let membership = consensus.membership();
         // A membership that is not committed could still be lost with this leader. A joint one is in the middle of a
         // change of voters.
@@ -101,19 +105,27 @@ impl Members {
         {
             return Ok(newest);
         }
-        // The seat is not free while one of its nodes has answered recently.
-        if let Some(node) = occupants.iter().find(|occupant| !silent.contains(occupant)) {
-            let silence = settings.tuning.seat_silence;
-            return Err(MembersError::SeatOccupied { node: *node, silence });
+        if let Some(&node) = occupants.iter().find(|occupant| !absent.contains(occupant)) {
+            return Err(MembersError::SeatOccupied { node, silence });
         }
 
         let node = match self.unexpired_reservation(&plan, &membership, seat) {
-            // The seat is open.
             Some(node) => node,
             None if occupants.is_empty() => return Err(self.refuse_closed_seat(seat)),
-            // The seat is occupied, but only by silent nodes.
-            None => self.plan_replacement(plan, &membership, seat).await?,
+            None => self.claim(&mut plan, &membership, seat).await?,
         };
+        // Either this leader has seen the whole silence, or earlier leaders have left the claim in place.
+        if let Some(&occupant) = occupants.iter().find(|occupant| !silent.contains(occupant))
+            && self.age_of_reservation(&plan.members[&node]) < silence
+        {
+            return Err(MembersError::SeatOccupied { node: occupant, silence });
+        }
+        // A learner has no vote to pass on, so it leaves at once.
+        let is_learner = |node: &NodeId| !membership.voters.contains(*node);
+        if occupants.iter().any(is_learner) {
+            plan.members.retain(|node, _| !(occupants.contains(node) && is_learner(node)));
+            self.propose_next_version(&mut plan).await?;
+        }
         self.node.health_signs.closed_seats.lock().remove(&seat);
         tracing::info!(seat, node, address = member.raft, "a new node takes its seat");
         let add = MembershipChange::SetMembers(BTreeMap::from([(node, member)]));
@@ -169,15 +181,15 @@ impl Members {
         !had_log
     }
 
-    /// Reserves the next id of a seat, as the replacement of the seat's silent nodes.
-    async fn plan_replacement(
+    /// Reserves the next id of a seat, as the replacement of the seat's absent nodes.
+    async fn claim(
         &self,
-        mut plan: MembershipPlan,
+        plan: &mut MembershipPlan,
         membership: &Membership,
         seat: u64,
     ) -> Result<NodeId, MembersError> {
         let (voters, learners): (Vec<NodeId>, Vec<NodeId>) =
-            occupants(&plan, &membership.members, seat)
+            occupants(plan, &membership.members, seat)
                 .into_iter()
                 .partition(|node| membership.voters.contains(*node));
         let replaces = match (voters.last(), learners.last()) {
@@ -186,12 +198,21 @@ impl Members {
             (None, Some(learner)) => plan.members[learner].replaces,
             (None, None) => NOBODY,
         };
-        // A learner has no vote to pass on, so it leaves at once.
-        plan.members.retain(|node, _| !learners.contains(node));
-        let node = reserve(&mut plan, seat, replaces, self.reservation_expiry_us());
+        let node = reserve(plan, seat, replaces, self.reservation_expiry_us());
+        self.propose_next_version(plan).await?;
+        Ok(node)
+    }
+
+    async fn propose_next_version(&self, plan: &mut MembershipPlan) -> Result<(), MembersError> {
         plan.version += 1;
-        let is_changed = self.propose(plan).await?;
-        if is_changed { Ok(node) } else { Err(MembersError::Changing) }
+        let is_changed = self.propose(plan.clone()).await?;
+        if is_changed { Ok(()) } else { Err(MembersError::Changing) }
+    }
+
+    /// Returns the time since an id was reserved, by the clocks of most voters.
+    fn age_of_reservation(&self, planned: &PlannedMember) -> Duration {
+        let time_left = planned.join_until_us.saturating_sub(self.passed_us());
+        RESERVATION_TIME.saturating_sub(Duration::from_micros(time_left))
     }
 
     /// Returns true if `node` has joined in a seat without replacing another node, and the time for which that seat was

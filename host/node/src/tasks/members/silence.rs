@@ -1,11 +1,11 @@
-//! Finds the members that have not answered the leader for so long that another node may take their *seat*,
-//! their stable position in the cluster.
+//! Finds the members that have not answered this leader for a given time.
 //!
 //! Raft knows when each member last answered. That is not enough: a new leader has not heard from anybody yet. So a
 //! member counts as silent only if this leader has also been calling it for the whole time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_raft::types::NodeId;
@@ -43,9 +43,8 @@ impl SilenceTracker {
         }
     }
 
-    /// Returns the members that this leader has called for the time `seat_silence`, without getting an answer.
-    pub(super) fn silent_members(&self, node: &NodeContext) -> BTreeSet<NodeId> {
-        let silence = node.settings.tuning.seat_silence;
+    /// Returns the members that this leader has called for the time `silence`, without getting an answer.
+    pub(super) fn silent_members(&self, node: &NodeContext, silence: Duration) -> BTreeSet<NodeId> {
         let now = node.driver.now();
         let term = node.consensus.leadership().term;
         let answering = node.consensus.answering(silence);
