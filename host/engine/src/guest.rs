@@ -81,7 +81,7 @@ impl InstanceParts {
 
     /// Copies the counter of fuel from the module to the host.
     pub(crate) fn fetch_fuel(self, mut store: impl AsContextMut<Data = Guest>) {
-        let counter = self.fuel.get(&mut store).unwrap_i64();
+        let counter = self.fuel.get_numeric(&store).expect("the counter is a number").unwrap_i64();
         store.as_context_mut().data_mut().fuel.counter = counter;
     }
 
