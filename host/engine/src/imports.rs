@@ -11,6 +11,7 @@
 use std::ops::Range;
 
 use quorate_core::context::{KEY_BYTES_MAX, RECORD_BYTES, SCAN_KEYS_MAX};
+use quorate_core::key::Key;
 use quorate_core::module::Trap;
 use quorate_core::state::{Order, Value, Visit};
 use quorate_protocol::SessionId;
@@ -189,8 +190,8 @@ fn store_scan(
         }
         guest.fuel.pay(cost::STORE_RANGE + fuel_for_bytes(start.len() + end.len()))?;
         // Copy the keys, because they may overlap with `out`.
-        let start = memory.read(start).to_vec();
-        let end = (!end.is_empty()).then(|| memory.read(end).to_vec());
+        let start = Key::from(memory.read(start));
+        let end = (!end.is_empty()).then(|| Key::from(memory.read(end)));
         let mut page = ScanPage {
             memory,
             out,
@@ -204,7 +205,7 @@ fn store_scan(
         };
         let walked_before = guest.context.keys_walked();
         if page.entries_max > 0 && is_for_session {
-            let id = start.try_into().map_err(|_| HostError::trap(Trap::BadArgument))?;
+            let id = start.as_slice().try_into().map_err(|_| HostError::trap(Trap::BadArgument))?;
             if guest.context.is_session_live(SessionId(id)).map_err(HostError::from)? {
                 page.add(&[], &Value::default());
             }
