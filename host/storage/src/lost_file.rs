@@ -56,6 +56,17 @@ struct Inode {
 
 impl Inode {
     fn at(path: &Path) -> io::Result<Self> {
+        // Do not ask for the file's times. Once they are read, Linux 6.13 and later give the next write an exact time,
+        // which changes the inode. On ext4 without a journal, each sync of the log would then write that inode too.
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+            // Old kernels and some sandboxes lack this call.
+            if let Ok(found) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
+                let device = makedev(found.stx_dev_major, found.stx_dev_minor);
+                return Ok(Self { device, number: found.stx_ino });
+            }
+        }
         let metadata = fs::metadata(path)?;
         Ok(Self { device: metadata.dev(), number: metadata.ino() })
     }

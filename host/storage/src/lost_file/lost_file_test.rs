@@ -89,3 +89,12 @@ async fn write_to_an_overwritten_log_is_not_acknowledged() {
         log.save_vote(log::Vote { term: 1, node: 1, is_committed: false }).await.unwrap_err();
     assert!(error.to_string().contains("another program has overwritten"), "{error}");
 }
+
+/// `Inode::at` can use two system calls, which must agree.
+#[test]
+fn inode_has_the_numbers_of_the_metadata() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let metadata = fs::metadata(file.path()).unwrap();
+    let expected = Inode { device: metadata.dev(), number: metadata.ino() };
+    assert_eq!(Inode::at(file.path()).unwrap(), expected);
+}
