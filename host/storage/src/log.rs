@@ -130,6 +130,8 @@ struct LogShared {
     work: Notify,
     /// Wakes the callers of [`LogStore::wait_for_entry`].
     appended: Notify,
+    /// Wakes the callers of [`LogStore::failed`], which `progress` would wake after every transaction.
+    failed: Notify,
     progress: watch::Sender<LogProgress>,
     stats: LogStats,
     write_times: Mutex<Option<WriteTimes>>,
@@ -213,6 +215,7 @@ impl LogStore {
             write_times: Mutex::default(),
             work: Notify::new(),
             appended: Notify::new(),
+            failed: Notify::new(),
             progress: watch::Sender::new(LogProgress::default()),
             stats: LogStats::default(),
             config,
@@ -307,13 +310,12 @@ impl LogStore {
 
     /// Waits until the log fails. The node must stop then. Cancel-safe.
     pub async fn failed(&self) -> Arc<Error> {
-        let mut progress = self.shared().progress.subscribe();
         loop {
-            if let Some(failure) = &progress.borrow_and_update().failure {
-                return failure.clone();
+            let failed = self.shared().failed.notified();
+            if let Some(failure) = self.failure() {
+                return failure;
             }
-            let changed = progress.changed().await;
-            changed.expect("the sender lives as long as the log, which is borrowed");
+            failed.await;
         }
     }
 

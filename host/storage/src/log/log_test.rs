@@ -157,6 +157,35 @@ async fn failed_sync_fails_all_later_calls() {
     assert!(log.close().await.is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_failure_wakes_the_task_that_waits_for_one() {
+    use std::task::{Context, Wake, Waker};
+
+    #[derive(Default)]
+    struct WakeCount(AtomicU64);
+
+    impl Wake for WakeCount {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    let disk = MemoryDisk::new();
+    let log = open(&disk);
+    let wakes = Arc::new(WakeCount::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    let mut failed = pin!(log.failed());
+    assert!(failed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    append_and_wait(&log, vec![entry(1, 0, 10)]).await;
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+
+    disk.arm(Some(Fault::Sync(0)));
+    let done = append(&log, vec![entry(1, 1, 10)]).await;
+    assert!(done.await.unwrap().is_err());
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    assert_eq!(failed.await.to_string(), "raft.redb failed");
+}
+
 /// A new vote must survive every crash, or the node could vote twice in one term. So it is written with redb's
 /// two-phase commit, which syncs the file twice.
 #[tokio::test(start_paused = true)]

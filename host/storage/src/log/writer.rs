@@ -192,6 +192,7 @@ impl LogShared {
         self.progress.send_modify(|progress| {
             progress.failure.get_or_insert_with(|| failure.clone());
         });
+        self.failed.notify_waiters();
         failed.extend(queue);
         for done in failed.into_iter().filter_map(|queued| queued.done) {
             done(Err(failure.clone().into_io()));
