@@ -264,7 +264,7 @@ fn write_transaction<'a>(
 
 /// The tables during a write transaction.
 struct Tables<'t> {
-    frames: Table<'t, u64, &'static [u8]>,
+    transaction: &'t WriteTransaction,
     meta: Table<'t, &'static str, &'static [u8]>,
     /// The entries after those in `frames`. `open` loads them from `meta`, and `finish` stores them again.
     newest: FrameBuilder,
@@ -279,12 +279,12 @@ impl<'t> Tables<'t> {
             // Copy all entries of the frame, up to its end.
             newest.push_from(&frame, frame.end())?;
         }
-        Ok(Self {
-            frames: transaction.open_table(FRAMES)?,
-            meta,
-            newest,
-            bytes: WrittenBytes::default(),
-        })
+        Ok(Self { transaction, meta, newest, bytes: WrittenBytes::default() })
+    }
+
+    /// Opens `frames`, which most small commits do not need. redb allows only one open handle of a table at a time.
+    fn frames(&self) -> Result<Table<'t, u64, &'static [u8]>, Error> {
+        Ok(self.transaction.open_table(FRAMES)?)
     }
 
     /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a second time
@@ -339,9 +339,10 @@ impl<'t> Tables<'t> {
     }
 
     fn move_newest_to_frames(&mut self) -> Result<(), Error> {
+        let mut frames = self.frames()?;
         if let Some((first, value)) = self.newest.take() {
             self.bytes.frames_added += stored_bytes(value);
-            if let Some(replaced) = self.frames.insert(first, value)? {
+            if let Some(replaced) = frames.insert(first, value)? {
                 self.bytes.frames_removed += stored_bytes(replaced.value());
             }
         }
@@ -350,7 +351,7 @@ impl<'t> Tables<'t> {
 
     /// Removes the frames whose first entry is in `range`.
     fn remove_frames(&mut self, range: Range<u64>) -> Result<(), Error> {
-        self.frames.retain_in(range, |_, frame| {
+        self.frames()?.retain_in(range, |_, frame| {
             self.bytes.frames_removed += stored_bytes(frame);
             false
         })?;
@@ -360,7 +361,7 @@ impl<'t> Tables<'t> {
     fn truncate(&mut self, from: u64) -> Result<(), Error> {
         self.move_newest_to_frames()?;
         self.remove_frames(from..u64::MAX)?;
-        let Some(frame) = last_frame_up_to(&self.frames, from)? else { return Ok(()) };
+        let Some(frame) = last_frame_up_to(&self.frames()?, from)? else { return Ok(()) };
         if frame.end() > from {
             // The cut is inside this frame. Write it again with only the entries before the cut.
             self.newest.push_from(&frame, from)?;
@@ -373,7 +374,7 @@ impl<'t> Tables<'t> {
         self.move_newest_to_frames()?;
         let begin = last.index + 1;
         // A frame stays whole as long as any of its entries is needed.
-        let first_kept = match last_frame_up_to(&self.frames, begin)? {
+        let first_kept = match last_frame_up_to(&self.frames()?, begin)? {
             Some(frame) if frame.end() > begin => frame.first(),
             _ => begin,
         };
