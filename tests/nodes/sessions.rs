@@ -165,6 +165,19 @@ async fn keep_alive_is_answered_while_all_threads_hang() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lone_command_needs_the_apply_thread_only_before_its_commit() {
+    const SYNC: Duration = Duration::from_millis(20);
+    let (host, mut client) = Host::with_client().await;
+    client.create().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    host.driver.slow_disk(SYNC..=SYNC);
+    client.command(2, set("a", "2")).await;
+    tokio::time::sleep(SYNC / 2).await;
+    host.driver.hang("quorate-apply");
+    assert_eq!(client.response().await, (2, done()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn session_expires_after_its_timeout() {
     let (host, mut silent) = Host::with_client().await;
     let credentials = silent.create_with([1; 16], 10_000).await;

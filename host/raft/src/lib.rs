@@ -5,6 +5,7 @@
 //! # Optimisations
 //!
 //! - The leader runs an entry while it is replicated, and holds the results until the commit (`machine/early_run.rs`).
+//!   It publishes the writes of a small entry without waking the apply thread again.
 //! - A busy leader batches its commits, and the entries for a follower that the majority does not need
 //!   (`network/pacing.rs`).
 //! - A follower writes all appends that have arrived during one sync with the next (`network/append_pipeline.rs`).

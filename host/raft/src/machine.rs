@@ -3,7 +3,8 @@
 //!
 //! [`StateMachineAdapter`] queues the committed entries, and `apply_loop` passes each one to the [`Applier`]. The
 //! applier works in two steps: it *executes* the operations, which changes nothing, and then *publishes* their writes.
-//! A leader may take the first step before the entry is committed, which is an *early run*.
+//! A leader may take the first step before the entry is committed, which is an *early run*. If that leaves little to
+//! publish, the adapter takes the second step itself.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +23,7 @@ use quorate_core::state::{Fault, StateView};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
-use early_run::EarlyRun;
+use early_run::{EarlyRun, LastEarlyRun};
 use known_splits::KnownSplits;
 use module_times::ModuleTimer;
 pub use module_times::{CallFailure, ModuleTimes, OperationRun};
@@ -88,6 +89,7 @@ pub struct Applier {
 }
 
 /// The outcome of an entry's operations, before its writes are added to the state.
+#[derive(Debug)]
 struct Execution {
     result: EntryResult,
     elapsed: Duration,
@@ -293,10 +295,31 @@ struct QueuedEntry {
     responder: Option<ApplyResponder<TypeConfig>>,
 }
 
+impl QueuedEntry {
+    /// Applies the entry, and answers its proposer. After a fault, the responder stays unused. Cancel-safe.
+    async fn apply(&mut self, applier: &Applier, early_run: Option<EarlyRun>) -> Result<(), Fault> {
+        // Wait while the unflushed changes exceed their budget of disk space.
+        applier.state.wait_for_disk_budget().await;
+        // A simulation lets time pass here.
+        applier.driver.before_apply().await;
+        let execution = early_run.and_then(|run| run.outcome_for(&self.entry));
+        let applied = applier.apply_with(&self.entry, execution)?;
+        if let Some(responder) = self.responder.take() {
+            responder.send(ApplyResponse(applied));
+        }
+        Ok(())
+    }
+
+    /// Returns true if this node has proposed the entry, as the leader, and has not applied it yet.
+    fn is_own(&self) -> bool {
+        self.responder.is_some()
+    }
+}
+
 enum Work {
     Apply(Box<QueuedEntry>),
-    /// Answered when all earlier entries are applied. `StateMachineAdapter::apply` queues a barrier after each batch of
-    /// entries from openraft.
+    /// Answered when all earlier entries are applied. `StateMachineAdapter::apply` queues a barrier after the entries
+    /// of each call.
     Barrier(oneshot::Sender<()>),
 }
 
@@ -306,6 +329,8 @@ pub struct StateMachineAdapter {
     work: mpsc::Sender<Work>,
     applier: Applier,
     log: LogStore,
+    early_run: LastEarlyRun,
+    failure: Arc<NodeFailure>,
     /// Must be the last field. Fields are dropped in order, so the handles of the state are gone before it.
     _alive: Alive,
 }
@@ -344,16 +369,33 @@ impl StateMachineAdapter {
         let (work, queue) = mpsc::channel(BACKLOG_MAX);
         let (stop, stopping) = watch::channel(false);
         let (alive_sender, alive) = mpsc::channel(1);
+        let early_run = LastEarlyRun::default();
         let apply_loop = apply_loop(
             alive_sender.clone(),
             applier.clone(),
             log.clone(),
-            failure,
+            early_run.clone(),
+            Arc::clone(&failure),
             queue,
             stopping,
         );
-        let adapter = Self { work, applier, log, _alive: alive_sender };
+        let adapter = Self { work, applier, log, early_run, failure, _alive: alive_sender };
         (adapter, apply_loop, ApplyLoopHandle { stop, alive })
+    }
+
+    /// Publishes a [quick](EarlyRun::is_quick_to_publish) early run in this task. The queue of the apply loop must be
+    /// empty.
+    async fn publish(&self, queued: &mut QueuedEntry, run: EarlyRun) -> Result<(), std::io::Error> {
+        let applied = tokio::select! {
+            biased;
+            applied = queued.apply(&self.applier, Some(run)) => applied,
+            () = self.work.closed() => return Err(stopped()),
+        };
+        let Err(fault) = applied else { return Ok(()) };
+        self.failure.set(fault);
+        // Like the apply loop, do not answer openraft until that loop is stopped.
+        self.work.closed().await;
+        Err(stopped())
     }
 }
 
@@ -370,29 +412,35 @@ async fn apply_loop(
     _alive: Alive,
     applier: Applier,
     log: LogStore,
+    early_run: LastEarlyRun,
     failure: Arc<NodeFailure>,
     mut queue: mpsc::Receiver<Work>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    // The index of the entry to run early, as soon as it is in the log. Only a leader runs entries early.
+    // The index of the next entry to run early. Only a leader runs entries early.
     let mut next_to_run: Option<u64> = None;
-    let mut early_run: Option<EarlyRun> = None;
     loop {
         let log = &log;
+        let status = &*applier.apply_status;
         // Without `next_to_run`, this gives `None` at once, which disables its branch below.
-        let next_entry = async move { early_run::wait_for_entry(log, next_to_run?).await };
+        let next_entry = async move { early_run::wait_for_entry(log, status, next_to_run?).await };
         let work = tokio::select! {
             biased;
             () = wait_for_stop(&mut stopping) => return,
             work = queue.recv() => work,
             Some(entry) = next_entry => {
                 next_to_run = None;
-                early_run = EarlyRun::of(&entry, &applier);
+                let run = EarlyRun::of(&entry, &applier);
+                // The adapter may publish this entry, and then it never passes through the queue.
+                if run.as_ref().is_some_and(EarlyRun::is_quick_to_publish) {
+                    next_to_run = Some(entry.log_id.index + 1);
+                }
+                early_run.set(run);
                 continue;
             }
         };
         let Some(work) = work else { return };
-        let queued = match work {
+        let mut queued = match work {
             Work::Apply(queued) => queued,
             Work::Barrier(reached) => {
                 // openraft may have stopped waiting because it shuts down.
@@ -400,30 +448,17 @@ async fn apply_loop(
                 continue;
             }
         };
-        // Wait while the unflushed changes exceed their budget of disk space.
-        tokio::select! {
+        next_to_run = if queued.is_own() { Some(queued.entry.log_id.index + 1) } else { None };
+        let applied = tokio::select! {
             biased;
-            () = applier.state.wait_for_disk_budget() => {}
+            applied = queued.apply(&applier, early_run.take()) => applied,
             () = wait_for_stop(&mut stopping) => return,
-        }
-        // A simulation lets time pass here.
-        applier.driver.before_apply().await;
-        let execution = early_run.take().and_then(|run| run.outcome_for(&queued.entry));
-        match applier.apply_with(&queued.entry, execution) {
-            Ok(applied) => {
-                next_to_run = None;
-                // An entry has a responder only if this node has proposed it, as the leader.
-                if let Some(responder) = queued.responder {
-                    responder.send(ApplyResponse(applied));
-                    next_to_run = Some(queued.entry.log_id.index + 1);
-                }
-            }
-            Err(fault) => {
-                failure.set(fault);
-                // Do not answer openraft, and keep the queue open. An error would stop openraft at once, but this node
-                // still needs it to transfer leadership. The node's maintenance task sees `failure`, and does that.
-                return wait_for_stop(&mut stopping).await;
-            }
+        };
+        if let Err(fault) = applied {
+            failure.set(fault);
+            // Do not answer openraft, and keep the queue open. An error would stop openraft at once, but this node
+            // still needs it to transfer leadership. The node's maintenance task sees `failure`, and does that.
+            return wait_for_stop(&mut stopping).await;
         }
     }
 }
@@ -445,10 +480,23 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, std::io::Error>> + Unpin + Send,
     {
+        // The previous call has waited for its barrier.
+        let mut is_queue_empty = true;
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
-            let queued = Box::new(QueuedEntry { entry, responder });
-            self.work.send(Work::Apply(queued)).await.map_err(|_| stopped())?;
+            let mut queued = Box::new(QueuedEntry { entry, responder });
+            if is_queue_empty
+                && queued.is_own()
+                && let Some(run) = self.early_run.take_if_quick(&queued.entry)
+            {
+                self.publish(&mut queued, run).await?;
+            } else {
+                is_queue_empty = false;
+                self.work.send(Work::Apply(queued)).await.map_err(|_| stopped())?;
+            }
+        }
+        if is_queue_empty {
+            return Ok(());
         }
         // openraft takes the entries as applied when this call returns.
         let (reached, barrier) = oneshot::channel();

@@ -170,3 +170,37 @@ async fn early_run_changes_nothing_and_counts_only_for_its_own_entry() {
         assert_eq!(hash_after(committed, true), hash_after(committed, false));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn adapter_publishes_a_quick_early_run_of_the_committed_entry() {
+    let (machine, _apply_loop, _ending, state, _log) = machine();
+    let applier = &machine.applier;
+    applier.apply(&blank(0)).unwrap();
+    let entry = clock_entry(1, 1000);
+    machine.early_run.set(EarlyRun::of(&entry, applier));
+    assert!(machine.early_run.take_if_quick(&clock_entry(2, 1000)).is_none());
+    let run = machine.early_run.take_if_quick(&entry).unwrap();
+
+    // The apply loop waits for this entry before it runs the next one.
+    let entries = [blank(0), clock_entry(1, 1000), blank(2)].map(to_log_entry);
+    machine.log.append(entries.into(), drop).await.unwrap();
+    let next_to_run = || early_run::wait_for_entry(&machine.log, &applier.apply_status, 2);
+    assert!(next_to_run().now_or_never().is_none());
+
+    machine.publish(&mut QueuedEntry { entry, responder: None }, run).await.unwrap();
+    assert_eq!(state.applied().map(|position| position.index), Some(1));
+    assert_eq!(next_to_run().await.unwrap().log_id, blank(2).log_id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_run_of_other_operations_than_calls_is_left_to_the_apply_thread() {
+    let (machine, _apply_loop, _ending, _state, _log) = machine();
+    machine.applier.apply(&blank(0)).unwrap();
+    let operations = vec![quorate_core::entry::Operation::ExpireKeys { minutes: 0 }];
+    let entry = quorate_core::entry::Entry { time_us: 1000, seed: [0; 16], operations };
+    let payload = EntryPayload::Normal(crate::types::EntryBytes(entry.encode().into()));
+    let entry = Entry { log_id: LogId::new_term_index(1, 1), payload };
+    machine.early_run.set(EarlyRun::of(&entry, &machine.applier));
+    assert!(machine.early_run.take_if_quick(&entry).is_none());
+    assert!(machine.early_run.take().is_some());
+}
