@@ -30,7 +30,7 @@ use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 pub use self::permits::ConnectionPermit;
@@ -137,10 +137,22 @@ pub struct ServerOptions {
     pub connection_time_max: Option<Duration>,
 }
 
+/// Takes connections for an [`HttpServer`] that were accepted at another port. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ConnectionInbox(mpsc::Sender<(TcpStream, SocketAddr)>);
+
+impl ConnectionInbox {
+    /// Lets the server treat `stream` like its own connections. Closes the stream if the server has stopped.
+    pub async fn send(&self, stream: TcpStream, remote: SocketAddr) {
+        let _ = self.0.send((stream, remote)).await;
+    }
+}
+
 /// A running HTTP server. Dropping it stops it at once.
 #[derive(Debug)]
 pub struct HttpServer {
     address: SocketAddr,
+    inbox: ConnectionInbox,
     stop: watch::Sender<bool>,
     /// Each open connection holds one permit of this semaphore, its *slot*.
     slots: Arc<Semaphore>,
@@ -167,8 +179,13 @@ impl HttpServer {
         let slots_max = options.connections_max + options.surplus_max;
         let slots = Arc::new(Semaphore::new(slots_max));
         let server = ConnectionServer::new(handler, options, handshake, driver.clone(), stopping);
-        let accepting = driver.task(server.accept(listener, slots.clone()));
-        Ok(Self { address, stop, slots, slots_max, accepting })
+        let (inbox, from_other_ports) = mpsc::channel(1);
+        let accepting = driver.task(server.accept(listener, from_other_ports, slots.clone()));
+        Ok(Self { address, inbox: ConnectionInbox(inbox), stop, slots, slots_max, accepting })
+    }
+
+    pub fn inbox(&self) -> ConnectionInbox {
+        self.inbox.clone()
     }
 
     /// The bound address. Its port was chosen by the operating system if 0 was configured.
@@ -248,13 +265,21 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     }
 
     /// Accepts connections until the server stops.
-    async fn accept(self, listener: TcpListener, slots: Arc<Semaphore>) {
+    async fn accept(
+        self,
+        listener: TcpListener,
+        mut from_other_ports: mpsc::Receiver<(TcpStream, SocketAddr)>,
+        slots: Arc<Semaphore>,
+    ) {
         let name = self.options.name;
         let mut stop = self.stopping.clone();
         let addresses = Arc::new(AddressCounts::default());
         loop {
             let next = async {
-                let accepted = listener.accept().await;
+                let accepted = tokio::select! {
+                    accepted = listener.accept() => accepted,
+                    Some(accepted) = from_other_ports.recv() => Ok(accepted),
+                };
                 // Accept first, so that room is made only for a connection that has come. That connection waits here
                 // until it has a slot.
                 let slot = self.make_room(&slots).await;

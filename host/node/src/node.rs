@@ -18,6 +18,7 @@ use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::EPOCH_TICK;
 use quorate_gateway::zmtp_client_socket::{self, ZmtpClientSocket};
 use quorate_http::{Cluster, ClusterKey};
+use quorate_network::server::ConnectionInbox;
 use quorate_raft::NodeFailure;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tcp::TcpTransport;
@@ -232,6 +233,11 @@ impl Node {
     /// Address of the HTTP API for clients, if the configuration has one.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(HttpServer::address)
+    }
+
+    /// Returns the inbox through which the HTTP API takes connections from another port.
+    pub fn http_inbox(&self) -> Option<ConnectionInbox> {
+        self.http.as_ref().map(HttpServer::inbox)
     }
 
     /// Returns true if this node leads, and serves clients.

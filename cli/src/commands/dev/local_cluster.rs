@@ -99,7 +99,7 @@ impl LocalCluster {
     pub(super) fn publish_nodes(&self) {
         let mut addresses = Vec::new();
         for StartedNode { id, node } in &self.nodes {
-            if let Some(http) = node.http_address() {
+            if let Some(http) = node.http_inbox() {
                 addresses.push(NodeAddresses { id: *id, http, admin: node.admin_address() });
             }
         }

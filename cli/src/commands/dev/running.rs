@@ -3,12 +3,13 @@
 use std::future::pending;
 use std::net::SocketAddr;
 
+use quorate_network::server::ConnectionInbox;
 use tokio::sync::watch;
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct NodeAddresses {
     pub(super) id: u16,
-    pub(super) http: SocketAddr,
+    pub(super) http: ConnectionInbox,
     pub(super) admin: SocketAddr,
 }
 
@@ -24,7 +25,7 @@ impl RunningNodes {
     /// Returns the node that has run the longest. Waits if no node is running.
     pub(super) async fn oldest(&self) -> NodeAddresses {
         let nodes = self.wait_until(|nodes| !nodes.is_empty()).await;
-        nodes[0]
+        nodes[0].clone()
     }
 
     pub(super) async fn wait_for_any(&self) {
@@ -53,5 +54,5 @@ impl RunningNodes {
 }
 
 fn find(nodes: &[NodeAddresses], id: u16) -> Option<NodeAddresses> {
-    nodes.iter().find(|node| node.id == id).copied()
+    nodes.iter().find(|node| node.id == id).cloned()
 }

@@ -1,7 +1,7 @@
 //! The first HTTP port and the first client port of a cluster of `quorate dev`.
 //!
-//! Programs use these two by default. Each is a TCP proxy in front of the nodes, so it keeps working when the user
-//! stops one of them.
+//! Programs use these two by default. Each leads to a running node, so it keeps working when the user stops one of
+//! them. The HTTP port hands its connections to that node, and the client port is a TCP proxy.
 
 use std::io;
 use std::net::SocketAddr;
@@ -41,9 +41,9 @@ impl SharedPort {
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {
-                    Ok((client, _)) => {
+                    Ok((client, remote)) => {
                         // Nobody awaits the task. If it fails, the client sees a closed connection.
-                        tokio::spawn(self.clone().forward(client));
+                        tokio::spawn(self.clone().forward(client, remote));
                     }
                     Err(_) => sleep(ACCEPT_BACKOFF).await,
                 }
@@ -52,9 +52,13 @@ impl SharedPort {
         Ok(())
     }
 
-    async fn forward(self, mut client: TcpStream) -> io::Result<()> {
+    async fn forward(self, mut client: TcpStream, remote: SocketAddr) -> io::Result<()> {
         let address = match self {
-            Self::Http(running) => timeout(WAIT_MAX, running.oldest()).await?.http,
+            Self::Http(running) => {
+                let node = timeout(WAIT_MAX, running.oldest()).await?;
+                node.http.send(client, remote).await;
+                return Ok(());
+            }
             Self::Client(address) => address.borrow().ok_or(io::ErrorKind::NotConnected)?,
         };
         let mut node = TcpStream::connect(address).await?;

@@ -99,6 +99,24 @@ fn code(body: &str) -> String {
 }
 
 #[tokio::test]
+async fn connection_from_another_port_is_served_until_the_server_stops() {
+    let server = starting_node().await;
+    let inbox = server.inbox();
+    let other_port = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let connect = async || {
+        let client = TcpStream::connect(other_port.local_addr().unwrap()).await.unwrap();
+        let (accepted, remote) = other_port.accept().await.unwrap();
+        inbox.send(accepted, remote).await;
+        client
+    };
+    let request = "GET /livez HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
+    assert_eq!(exchange_over(connect().await, request).await.1, "ok\n");
+
+    server.shutdown().await;
+    assert_eq!(connect().await.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn a_starting_node_answers_operators() {
     let server = starting_node().await;
     assert_eq!(get(&server, "/livez").await, ("200 OK".into(), "ok\n".into()));
