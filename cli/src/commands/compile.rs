@@ -18,7 +18,7 @@ pub(crate) struct CompileArgs {
     /// Share compiled code through the user's cache directory
     #[arg(long)]
     reuse: bool,
-    /// Keep the compiled code of QuickJS in the node's cache of compiled modules, unless --reuse is given
+    /// Reuse and keep compiled code in the node's cache of compiled modules, unless --reuse is given
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
     /// Memory at which the node ends this process
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &CompileArgs) -> Result {
     } else if has_quickjs && let Some(node_cache) = &args.cache {
         quorate_engine::compile_for_node(&code, node_cache)
     } else {
-        quorate_engine::compile_within(&code, args.memory)
+        quorate_engine::compile_within(&code, args.memory, args.cache.as_deref())
     };
     let compiled = compiled.map_err(|fault| CliError::host(fault.message))?;
     io::stdout().write_all(&compiled).map_err(|error| failed("write the code", error))?;

@@ -11,8 +11,8 @@
 //! wasmtime does not support loading changed output, so Cargo.toml names its exact version, and a test compares the
 //! result for QuickJS with a full compilation. docs/internals/decisions.md has the cost of the supported way.
 //!
-//! Cranelift's own cache of functions does not help here: in a parallel compilation, its keys depend on the order in
-//! which the threads run.
+//! Other modules use [a cache of single functions](crate::function_cache). That is slower, because each function must
+//! still be translated to find its key.
 
 use std::ops::Range;
 use std::path::Path;

@@ -17,6 +17,8 @@ use quorate_core::state::Fault;
 use wasmparser::BinaryReader;
 use wasmtime::Module;
 
+use crate::cache::EngineKey;
+use crate::function_cache::FunctionCache;
 use crate::shared_code::SharedCode;
 use crate::{config, reached_limit, recursion, rewrite};
 
@@ -25,21 +27,39 @@ use crate::{config, reached_limit, recursion, rewrite};
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module.
 pub fn compile(module: &[u8]) -> Result<Vec<u8>, Fault> {
-    compile_within(module, MEMORY_BYTES_MAX)
+    compile_within(module, MEMORY_BYTES_MAX, None)
 }
 
 /// Works like [`compile`], in a process that may use `memory_bytes`. With less memory, a module whose data has wide
 /// gaps gets slower code, which has the same results.
 ///
+/// `cache` is the directory of a [`FileCache`](crate::FileCache) that a node has opened. It supplies the functions that
+/// the previous module had too.
+///
 /// # Errors
 /// The same as [`compile`].
-pub fn compile_within(module: &[u8], memory_bytes: u64) -> Result<Vec<u8>, Fault> {
+pub fn compile_within(
+    module: &[u8],
+    memory_bytes: u64,
+    cache: Option<&Path>,
+) -> Result<Vec<u8>, Fault> {
     let mut settings = config::wasmtime_config(1);
     let image_bytes = (memory_bytes / MEMORY_PER_IMAGE_BYTE).max(IMAGE_BYTES_MIN);
     settings.memory_guaranteed_dense_image_size(image_bytes.min(config::IMAGE_BYTES_MAX));
-    let compiled =
-        wasmtime::Engine::new(&settings).and_then(|engine| compile_with(&engine, module));
-    compiled.map_err(fault)
+    let engine = wasmtime::Engine::new(&settings).map_err(fault)?;
+    let Some(directory) = cache else { return compile_with(&engine, module).map_err(fault) };
+
+    let bytes_max = (memory_bytes.min(MEMORY_BYTES_MAX) / MEMORY_PER_CACHED_BYTE) as usize;
+    let functions = Arc::new(FunctionCache::read(directory, EngineKey::new(&engine), bytes_max));
+    // The cache needs the key of an engine, and is itself a setting. So this takes a second engine.
+    drop(engine);
+    settings
+        .enable_incremental_compilation(Arc::<FunctionCache>::clone(&functions))
+        .map_err(fault)?;
+    let engine = wasmtime::Engine::new(&settings).map_err(fault)?;
+    let compiled = compile_with(&engine, module).map_err(fault)?;
+    functions.save();
+    Ok(compiled)
 }
 
 /// Gives `compile` a new engine, which has room for one instance. That limit does not change the compiled code.
@@ -90,6 +110,8 @@ pub(crate) fn watch_stacks(module: &[u8]) -> wasmtime::Result<Vec<u8>> {
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 /// The compiler and the node each hold several copies of an [image](config::IMAGE_BYTES_MAX) at once.
 const MEMORY_PER_IMAGE_BYTE: u64 = 16;
+/// The compiler holds up to three copies of its [`FunctionCache`] at once.
+const MEMORY_PER_CACHED_BYTE: u64 = 32;
 /// The default of wasmtime, which the smallest node can afford.
 const IMAGE_BYTES_MIN: u64 = 16 << 20;
 const TIME_MAX: Duration = Duration::from_secs(600);
@@ -158,8 +180,8 @@ impl CompilerProcess {
         Self { last_compiled: Some(Arc::default()), ..self }
     }
 
-    /// Gives the program the flag `--cache=DIRECTORY`. It then compiles with
-    /// [`compile_for_node`](crate::compile_for_node), which reuses code from this directory.
+    /// Gives the program the flag `--cache=DIRECTORY`. It then reuses code from this directory, with
+    /// [`compile_for_node`](crate::compile_for_node) or [`compile_within`].
     #[must_use]
     pub fn with_cache(mut self, directory: &Path) -> Self {
         let mut flag = OsString::from("--cache=");
@@ -315,7 +337,7 @@ mod tests {
         );
         let module = wat::parse_str(module).unwrap();
         assert!(compile(&module).unwrap().len() > GAP_BYTES);
-        assert!(compile_within(&module, 128 << 20).unwrap().len() < GAP_BYTES);
+        assert!(compile_within(&module, 128 << 20, None).unwrap().len() < GAP_BYTES);
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod deadline;
 mod diagnostics;
 mod engine;
 mod fuel;
+mod function_cache;
 mod guest;
 mod host_call;
 mod idle_instances;
