@@ -75,6 +75,8 @@ pub struct Engine {
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
+    /// The leader asks about the same module at each step of its deployment.
+    last_admitted: Mutex<Option<AdmittedModule>>,
     pub(crate) idle_instances: Arc<IdleInstances>,
     /// The number of conversions that must still skip [`Engine::convert_briefly`].
     pub(crate) brief_backoff: AtomicU32,
@@ -92,6 +94,13 @@ pub struct Engine {
     diagnostics: Arc<dyn DiagnosticSink>,
     /// `None` on a node.
     profile: Option<Profile>,
+}
+
+/// A module that has passed admission under these limits.
+struct AdmittedModule {
+    hash: ModuleHash,
+    limits: AdmissionLimits,
+    manifest: Manifest,
 }
 
 impl fmt::Debug for Engine {
@@ -139,6 +148,7 @@ impl Engine {
             queries_max: config.queries_max,
             queries_running: AtomicU32::new(0),
             modules: Mutex::new(LoadedModules::new(config.modules_max)),
+            last_admitted: Mutex::new(None),
             idle_instances: Arc::default(),
             brief_backoff: AtomicU32::new(0),
             compiling: Mutex::new(()),
@@ -204,11 +214,21 @@ impl Engine {
     /// # Errors
     /// [`ModuleRejection`] names the first rule that the module breaks.
     pub fn check(&self, code: &[u8], limits: &ModuleLimits) -> Result<Manifest, ModuleRejection> {
+        let hash = stored_modules::hash_of(code);
+        let admission_limits = AdmissionLimits::from(limits);
+        if let Some(last) = &*self.last_admitted.lock()
+            && last.hash == hash
+            && last.limits == admission_limits
+        {
+            return Ok(last.manifest.clone());
+        }
         let manifest = admission::check(code, limits)?;
         // Validate again with the parser of wasmtime, which may be a different version.
         Module::validate(&self.engine, code).map_err(|error| {
             admission::reject("module-invalid", format!("the module is not valid: {error:#}"))
         })?;
+        *self.last_admitted.lock() =
+            Some(AdmittedModule { hash, limits: admission_limits, manifest: manifest.clone() });
         Ok(manifest)
     }
 

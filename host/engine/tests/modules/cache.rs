@@ -84,6 +84,18 @@ fn module_is_compiled_once() {
 }
 
 #[test]
+fn admission_holds_only_for_the_same_code_and_limits() {
+    let engine = Engine::new(Config::default()).unwrap();
+    let code = assemble(&wat(1));
+    let limits = ModuleLimits::default();
+    let manifest = engine.check(&code, &limits).unwrap();
+    assert_eq!(engine.check(&code, &limits).unwrap(), manifest);
+    assert!(engine.check(&code[..code.len() - 1], &limits).is_err());
+    let lower = ModuleLimits { module_bytes_max: 10, ..limits };
+    assert_eq!(engine.check(&code, &lower).unwrap_err().code, "module-too-large");
+}
+
+#[test]
 fn damaged_code_is_compiled_again() {
     let cache = MemoryCache::default();
     restart(&cache, &wat(1));
