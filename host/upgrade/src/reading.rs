@@ -132,10 +132,9 @@ impl Reader<'_> {
     fn read_sections(&mut self) -> Result<bool, Fault> {
         let supervisor = &**self.check.supervisor;
         let sections = self.plan.sections(self.new)?;
-        let counts = sections
-            .iter()
-            .map(|section| entries::count(&*section.view, &section.range, supervisor));
-        supervisor.begin(Stage::Decoding, counts.sum::<Result<_, _>>()?);
+        let count =
+            |section: &Section<'_>| entries::count(&*section.view, &section.range, supervisor);
+        supervisor.begin(Stage::Decoding, supervisor.map(&sections, count)?.into_iter().sum());
 
         let mut goes_on = true;
         'sections: for section in &sections {
