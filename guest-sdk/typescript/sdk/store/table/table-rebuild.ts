@@ -9,7 +9,7 @@ import { Refusal } from "../../errors.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import type { Collection, Keys, PreviousIndexes, Values } from "../collection.ts";
 import { walk } from "../cursor.ts";
-import { stepTest, visit } from "../migration/budget.ts";
+import { stepTest } from "../migration/budget.ts";
 import { atRow } from "../migration/stored.ts";
 import { convert, forgetVersions, noteBuilt, type Pass } from "../migration.ts";
 import { KEY_BYTES_MAX, put } from "../store.ts";
@@ -90,8 +90,9 @@ export class TableRebuild<K, V> implements Collection {
   /** In a migration: converts the rows back to the state version `target`, if all later upgrades can be undone. */
   undoUpgrades(target: number): void {
     if (!this.versions.goesBackTo(target)) return;
+    const { prefix, end } = this.keys;
     const undo: Pass = (from) =>
-      visit(this.keys.prefix, from, (key, value) => {
+      walk(from.startsWith(prefix) ? from : prefix, end, stepTest(), (key, value) => {
         try {
           const undone = this.versions.undone(value, target);
           if (undone !== undefined) put(key, undone);
