@@ -33,6 +33,7 @@ const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "bundle.mjs",
     "constants.mjs",
     "fingerprints.mjs",
+    "formulas.mjs",
     "globals.mjs",
     "heap.mjs",
     "inputs.mjs",

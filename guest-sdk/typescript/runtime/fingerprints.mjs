@@ -14,6 +14,7 @@
 
 import { createHash } from "node:crypto";
 import { BUILT_INS, Constants, names } from "./constants.mjs";
+import { FORMULA } from "./formulas.mjs";
 import { cached, valuesIn } from "./heap.mjs";
 
 /** @typedef {import("./heap.mjs").Value} Value */
@@ -54,6 +55,7 @@ export function writeFingerprints(heap, toolchain, memory) {
 
   for (const [at, subject] of subjects.entries()) {
     const [tag, migration] = heap.object(Number(subject)).slots;
+    if (tag === FORMULA) continue;
     const result =
       tag === "'outline"
         ? graph.outline(migration)

@@ -1,4 +1,5 @@
-// Tests which changes of a module change the fingerprints of its collections, and which collections have none.
+// Tests which changes of a module change the fingerprints of its collections, and which collections have none. Also
+// tests which functions the build takes for formulas.
 // The tests need the packages of ../package.json. A build is slow, so one module has many cases.
 
 import assert from "node:assert/strict";
@@ -24,6 +25,7 @@ const { buildModule } = await import("./module.mjs");
 
 const HEADER = { bytes: 62, tagAt: 53 };
 const DESCRIBE_TYPES = 16;
+const LIST_ENTRIES = 25;
 
 /**
  * Builds a module with a file for each case. There, `N` is a name for the collection, `by(f)` declares an index with
@@ -70,15 +72,26 @@ async function build(cases, { definition = "", before = "", ...settings } = {}) 
  * @returns {{ collections: { name: string, fingerprint?: string }[], migrations: { fingerprint?: string }[] }}
  */
 function describe(code) {
-  const quorate = new Proxy({}, { get: (_, name) => () => assert.fail(`the module calls ${String(name)}`) });
-  const { exports } = new WebAssembly.Instance(new WebAssembly.Module(new Uint8Array(code)), { quorate });
-  const { quorate_alloc, quorate_apply } = /** @type {Record<string, CallableFunction>} */ (exports);
-  const memory = /** @type {WebAssembly.Memory} */ (exports.memory);
-  const input = quorate_alloc(HEADER.bytes);
-  new Uint8Array(memory.buffer, input, HEADER.bytes).fill(0)[HEADER.tagAt] = DESCRIBE_TYPES;
-  const result = quorate_apply(input, HEADER.bytes);
-  const response = Buffer.from(memory.buffer, Number(result >> 32n), Number(result & 0xffffffffn));
+  const response = call(new WebAssembly.Module(new Uint8Array(code)), "quorate_apply", DESCRIBE_TYPES);
   return JSON.parse(response.subarray(1).toString());
+}
+
+/**
+ * Calls a new instance, and returns its outcome. Throws if it calls the host.
+ *
+ * @param {WebAssembly.Module} module @param {string} name @param {number} tag
+ */
+function call(module, name, tag, body = Buffer.of()) {
+  const quorate = new Proxy({}, { get: (_, name) => () => assert.fail(`the module calls ${String(name)}`) });
+  const { exports } = new WebAssembly.Instance(module, { quorate });
+  const functions = /** @type {Record<string, CallableFunction>} */ (exports);
+  const memory = /** @type {WebAssembly.Memory} */ (exports.memory);
+  const input = Buffer.concat([Buffer.alloc(HEADER.bytes), body]);
+  input[HEADER.tagAt] = tag;
+  const address = functions.quorate_alloc(input.length);
+  new Uint8Array(memory.buffer).set(input, address);
+  const result = functions[name](address, input.length);
+  return Buffer.from(memory.buffer, Number(result >> 32n), Number(result & 0xffffffffn));
 }
 
 /** In a case, `«a¦b»` is `a` in the old module, and `b` in the new one. @type {(cases: string[], side: "$1" | "$2") => string[]} */
@@ -252,6 +265,44 @@ test("the fingerprint of a migration follows its own code, and not the types", a
   const earlier = await outlines("$1");
   const hasChanged = (await outlines("$2")).map((fingerprint, at) => fingerprint !== earlier[at]);
   assert.deepEqual(hasChanged, [false, true, true, true, true, true]);
+});
+
+const FORMULAS = [
+  "by((row) => row.a)",
+  "by(({ a: name, b }) => (b > 0 && name.length ? name + b * 1.5 : undefined))",
+  "by((row) => row.c?.d ?? [row.a, 'x'][row.b])",
+  "by(function (row) { const { a } = { ...row, b: null }; return a; })",
+  "by((row) => row.a, { totals: { sum: (row) => row.b } })",
+  "by((row) => row.a, {}, rows().upgrade(2, t.json(), (old) => ({ ...old, c: 100 * old.b })))",
+];
+
+const OTHER_FUNCTIONS = [
+  "let turns = 0; by((row) => row.a + ++turns)",
+  "const counter = { get next() { return 'a'; } }; by(() => counter.next)",
+  "by((row) => globalThis.last ?? row.a)",
+  "by((row) => (row.a = 'x'))",
+  "by((row) => row.a + row.b++)",
+  "by((row) => (delete row.b, row.a))",
+  "by((row) => row.a.trim())",
+  "by((row) => row.a + { toString() { return ''; } })",
+  "by(function (row) { return this?.a ?? row.a; })",
+  "by(((row) => row.a).bind())",
+  "let turns = 0; by((row) => row.a, { totals: { sum: () => ++turns } })",
+  "let turns = 0; by((row) => row.a, {}, rows().upgrade(2, t.json(), (old) => ({ ...old, c: ++turns })))",
+];
+
+test("only a formula runs without a region", async () => {
+  const cases = [...FORMULAS, ...OTHER_FUNCTIONS];
+  const { code } = await build(cases, { definition: "stateVersion: 2" });
+  const module = new WebAssembly.Module(new Uint8Array(code));
+  const withLength = (/** @type {string} */ text) => `${String.fromCharCode(text.length)}\0\0\0${text}`;
+  for (const [at, text] of cases.entries()) {
+    const fields = [`rows-${at}`, `rows-${at}\0${"\0".repeat(8)}`, '{"a":"ann","b":1}'];
+    const body = Buffer.from(fields.map(withLength).join(""));
+    const listEntries = () => call(module, "quorate_check_data", LIST_ENTRIES, body);
+    if (at < FORMULAS.length) assert.equal(listEntries()[0], 0, text);
+    else assert.throws(listEntries, /the module calls checkpoint/, text);
+  }
 });
 
 test("settings, built-ins and the library change each fingerprint", async () => {

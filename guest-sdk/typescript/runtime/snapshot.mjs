@@ -3,6 +3,7 @@
 // sections for memory, data and exports. This has nothing to do with the snapshots of Raft.
 
 import { writeFingerprints } from "./fingerprints.mjs";
+import { markFormulas } from "./formulas.mjs";
 import { Heap } from "./heap.mjs";
 import { listLines } from "./lines.mjs";
 import { positionTable } from "./positions.mjs";
@@ -50,10 +51,11 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   let lines = {};
   try {
     const heap = new Heap(loader);
+    markFormulas(heap, memory);
     if (toolchain) writeFingerprints(heap, `${toolchain} ${keepsSource}`, memory);
     if (keepsSource) lines = listLines(heap, sourceMap);
   } catch (error) {
-    // Data that is too large or too deep to be read costs only the fingerprints and the lines.
+    // Data that is too large or too deep to be read costs only the fingerprints, the lines and some speed.
     if (!(error instanceof TopLevelError || error instanceof RangeError)) throw error;
   }
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;

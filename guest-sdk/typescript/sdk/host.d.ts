@@ -113,6 +113,7 @@ interface QuorateRegistration {
   /**
    * For each subject, an array, the build writes 16 bytes to `output`: a hash of all that it reaches, or zeros in doubt.
    * For `["outline", function]`, the hash covers only the author's code.
+   * For `["formula", function, answer]`, it sets the byte `answer` instead if the function needs no region.
    */
   fingerprints?: [output: Uint8Array, ...subjects: unknown[]];
 }

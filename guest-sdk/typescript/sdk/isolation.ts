@@ -88,6 +88,22 @@ export const isolated: QuorateIsolated = isInModule
   ? host.isolator(describe, revive)
   : (work, first, second) => work(first as never, second as never);
 
+/** The functions of rows, each with a byte that the build sets if it is a *formula* (runtime/formulas.mjs). */
+export const formulaRequests: [tag: "formula", ofRow: unknown, answer: Uint8Array][] = [];
+
+/**
+ * Returns `work` in a form that leaves no trace of the author's function `ofRow`. `work` must run no other code of the
+ * author, and pass only a decoded row. A formula then needs no region, because it cannot change anything.
+ */
+export function isolating<Work extends (first: never, second: never) => unknown>(
+  ofRow: (row: never) => unknown,
+  work: Work,
+): Work {
+  const isFormula = new Uint8Array(1);
+  formulaRequests.push(["formula", ofRow, isFormula]);
+  return ((first, second) => (isFormula[0] ? work(first, second) : isolated(work, first, second))) as Work;
+}
+
 /** The number of open regions for handlers. Only the rewind lowers it. */
 let handlerDepth = 0;
 

@@ -65,7 +65,7 @@ export class StateVersions {
     const needsOnlyUndoing = (earlier: number) => {
       if (!this.upgradesFrom.includes(earlier) || this.#down.has(earlier)) return false;
       // An upgrade can be undone only if it has the function `back`.
-      return upgradesAfter(earlier).every(({ back }) => back);
+      return upgradesAfter(earlier).every(({ down }) => down);
     };
     for (let earlier = this.current - 1; needsOnlyUndoing(earlier); earlier--) {
       this.#goesBackTo.unshift(earlier);

@@ -3,6 +3,7 @@
 //
 // A migration or a row upgrade has an *outline*: a fingerprint of only its own code (host/upgrade/src/unrun.rs).
 
+import { formulaRequests } from "../../isolation.ts";
 import { registry } from "../../registry.ts";
 import { fit } from "../../types/fit.ts";
 import { mismatch } from "../../types/mismatch.ts";
@@ -32,7 +33,7 @@ export function requestFingerprints(migrations: { migrate: unknown }[]): [Uint8A
   });
   const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
   outlined = [...migrations.map(({ migrate }) => migrate), ...upgrades.map(({ forward }) => forward)];
-  subjects.push(...outlined.map((conversion) => ["outline", conversion]));
+  subjects.push(...outlined.map((conversion) => ["outline", conversion]), ...formulaRequests);
   fingerprints = new Uint8Array(subjects.length * FINGERPRINT_BYTES);
   return [fingerprints, ...subjects];
 }

@@ -10,7 +10,7 @@
 
 import { synchronous } from "../../context.ts";
 import { FunctionFailed, malformedState, Refusal } from "../../errors.ts";
-import { isolated } from "../../isolation.ts";
+import { isolating } from "../../isolation.ts";
 import { type Bytes, host, shortcut } from "../../runtime.ts";
 import { OTHER } from "../../types/shape.ts";
 import type { AnyType } from "../../types/type.ts";
@@ -19,18 +19,25 @@ import { VALUE_BYTES_MAX, valueTooLarge } from "../store.ts";
 
 type Conversion = (row: never) => unknown;
 
+/** One direction of an upgrade. */
+interface Direction {
+  /** The codec of the rows before the conversion. */
+  from: Values<unknown>;
+  /** The codec of the rows after it. */
+  to: Values<unknown>;
+  readonly convert: (json: Bytes) => Bytes;
+}
+
 interface Upgrade {
   /** The version of the rows after this upgrade. */
   readonly version: number;
   readonly mark: Bytes;
   /** The type of the rows before it. */
   readonly oldType: AnyType;
-  readonly oldValues: Values<unknown>;
-  /** The codec of the rows after it, which the next upgrade reads. */
-  newValues: Values<unknown>;
   readonly forward: Conversion;
-  /** The inverse of `forward`, for a rollback. */
-  readonly back: Conversion | undefined;
+  readonly up: Direction;
+  /** The inverse of `up`, for a rollback. */
+  readonly down: Direction | undefined;
 }
 
 // `Bytes` is a string with one character for each byte, so the functions below can treat a stored row as text.
@@ -89,8 +96,12 @@ export class RowVersions<V> implements Values<V> {
     this.#advanceTo(version);
     const oldValues = valuesOf(this.#table, oldType);
     const previous = this.upgrades.at(-1);
-    if (previous) previous.newValues = oldValues;
-    this.upgrades.push({ version, mark: this.mark, oldType, oldValues, newValues: this.json, forward, back });
+    // The previous upgrade now produces the rows that this one reads.
+    if (previous) previous.up.to = oldValues;
+    if (previous?.down) previous.down.from = oldValues;
+    const up = this.#direction(oldValues, forward, this.json, "the upgrade");
+    const down = back && this.#direction(this.json, back, oldValues, "`back`");
+    this.upgrades.push({ version, mark: this.mark, oldType, forward, up, down });
   }
 
   #advanceTo(version: number): void {
@@ -132,7 +143,7 @@ export class RowVersions<V> implements Values<V> {
     for (let at = 0; at < upgrades.length; at++) {
       const upgrade = upgrades[at] as Upgrade;
       if (upgrade.version <= version) continue;
-      json = this.#convert(json, upgrade.oldValues, upgrade.forward, upgrade.newValues, "the upgrade");
+      json = upgrade.up.convert(json);
       // `marked` throws. Testing the length here saves a call for all other rows.
       if (upgrade.mark.length + json.length > VALUE_BYTES_MAX) marked(upgrade.mark, json);
     }
@@ -142,7 +153,7 @@ export class RowVersions<V> implements Values<V> {
   /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
   goesBackTo(target: number): boolean {
     const later = this.upgrades.filter(({ version }) => version > target);
-    return this.oldest <= target && later.length > 0 && later.every(({ back }) => back);
+    return this.oldest <= target && later.length > 0 && later.every(({ down }) => down);
   }
 
   /** Undoes the upgrades of a row after the state version `target`. Returns `undefined` if it has had none. */
@@ -150,36 +161,35 @@ export class RowVersions<V> implements Values<V> {
     const version = this.#knownVersionOf(stored);
     if (version <= target) return undefined;
     let json = withoutVersion(stored);
-    for (const upgrade of this.upgrades.toReversed()) {
+    const { upgrades } = this;
+    // In QuickJS, `for ... of` would take several times as long.
+    for (let at = upgrades.length - 1; at >= 0; at--) {
+      const upgrade = upgrades[at] as Upgrade;
       // The row has not had this upgrade yet.
       if (upgrade.version > version) continue;
       // All upgrades after `target` are undone, so the row now has the version that this upgrade produces.
       if (upgrade.version <= target) return marked(upgrade.mark, json);
-      json = this.#convert(json, upgrade.newValues, upgrade.back as Conversion, upgrade.oldValues, "`back`");
+      json = (upgrade.down as Direction).convert(json);
     }
     return marked(markOf(this.oldest), json);
   }
 
   /**
-   * Runs the author's conversion on a row, isolated from all other rows. An exception becomes a refusal instead of a
-   * trap, so that the check before a deployment can name the row.
+   * Makes a direction that runs the author's conversion on a row, isolated from all other rows. An exception becomes a
+   * refusal instead of a trap, so that the check before a deployment can name the row.
    */
-  #convert(
-    json: Bytes,
-    from: Values<unknown>,
-    conversion: Conversion,
-    to: Values<unknown>,
-    label: string,
-  ): Bytes {
-    return isolated(() => {
-      const row = from.decode(json) as never;
+  #direction(from: Values<unknown>, conversion: Conversion, to: Values<unknown>, label: string): Direction {
+    const convert = isolating(conversion, (json: Bytes): Bytes => {
+      const row = direction.from.decode(json) as never;
       try {
-        return to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
+        return direction.to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
       } catch (error) {
         if (error instanceof Refusal && error.code === Refusal.VALUE_TOO_LARGE) throw error;
         throw new FunctionFailed(malformedState(this.#table, `${label} fails with ${error}`).message);
       }
     });
+    const direction: Direction = { from, to, convert };
+    return direction;
   }
 
   #knownVersionOf(stored: Bytes): number {

@@ -18,7 +18,7 @@
 
 import { type ReadContext, synchronous } from "../../context.ts";
 import { FunctionFailed, malformedState, Refusal } from "../../errors.ts";
-import { isolated } from "../../isolation.ts";
+import { isolating } from "../../isolation.ts";
 import { phase } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import { adoption } from "../../split/declarations.ts";
@@ -79,6 +79,12 @@ export class StoredIndex<F, K, V> {
   readonly isPlain: boolean;
   /** Encodes a field, as the start of an entry. */
   readonly fields: Keys<F>;
+  /** Returns the entry for the row with this stored key, if the row belongs in the index. Not for `indexEach`. */
+  readonly entryOf: (rowKey: Bytes, row: V) => Bytes | undefined;
+  /** Returns all entries for the row with this stored key. They are sorted and distinct. */
+  readonly entriesOf: (rowKey: Bytes, row: V) => Bytes[];
+  /** Returns the amount of a row, or 0 if the index has no sum. The caller must validate it with `checkEntry`. */
+  readonly amountOf: (row: V) => Integer;
   private readonly shape: Shape;
   /** The author's function. A row for which it returns nothing has no entry. */
   private readonly fieldOfRow: (row: V) => unknown;
@@ -113,11 +119,9 @@ export class StoredIndex<F, K, V> {
     this.rowKeys = rowKeys;
     this.rowPrefixBytes = rowKeys.prefix.length;
     this.extraPrefixBytes = this.prefix.length - rowKeys.prefix.length;
-  }
-
-  /** Returns the entry for the row with this stored key, if the row belongs in the index. Not for `indexEach`. */
-  entryOf(rowKey: Bytes, row: V): Bytes | undefined {
-    return isolated(this.computeEntry, rowKey, row);
+    this.entryOf = isolating(fieldOfRow, this.computeEntry);
+    this.entriesOf = isEach ? isolating(fieldOfRow, this.computeEntries) : this.entryAsList;
+    this.amountOf = this.amount ? isolating(this.amount, this.computeAmount) : () => 0;
   }
 
   private readonly computeEntry = (rowKey: Bytes, row: V): Bytes | undefined => {
@@ -134,12 +138,10 @@ export class StoredIndex<F, K, V> {
     return this.prefix + this.fields.codec.encode(field) + rowKey.slice(this.rowPrefixBytes);
   }
 
-  /** Returns all entries for the row with this stored key. They are sorted and distinct. */
-  entriesOf(rowKey: Bytes, row: V): Bytes[] {
-    if (this.isEach) return isolated(this.computeEntries, rowKey, row);
+  private readonly entryAsList = (rowKey: Bytes, row: V): Bytes[] => {
     const entry = this.entryOf(rowKey, row);
     return entry === undefined ? [] : [entry];
-  }
+  };
 
   private readonly computeEntries = (rowKey: Bytes, row: V): Bytes[] => {
     const fields = synchronous(callPure(this.fieldOfRow, row, this.impurity)) ?? [];
@@ -155,13 +157,8 @@ export class StoredIndex<F, K, V> {
     return entries.sort().filter(differsFromPrevious);
   };
 
-  /** Returns the amount of a row, or 0 if the index has no sum. The caller must validate it with `checkEntry`. */
-  amountOf(row: V): Integer {
-    return this.amount ? isolated(this.computeAmount, this.amount, row) : 0;
-  }
-
-  private readonly computeAmount = (amountOf: (row: V) => Integer, row: V): Integer => {
-    const amount = callPure(amountOf, row, this.impurity);
+  private readonly computeAmount = (row: V): Integer => {
+    const amount = callPure(this.amount as (row: V) => Integer, row, this.impurity);
     // Any other value is as invalid as NaN, and perhaps cannot be copied.
     return typeof amount === "number" || typeof amount === "bigint" ? amount : Number.NaN;
   };
@@ -193,7 +190,7 @@ export class StoredIndex<F, K, V> {
    * safe integer, the entry is short, and the index is not unique.
    */
   checkedAmount(entry: Bytes, rowKey: Bytes, row: V): Integer {
-    const amount = this.amount ? isolated(this.computeAmount, this.amount, row) : 0;
+    const amount = this.amount ? this.amountOf(row) : 0;
     const isSurelyValid = isSafeInteger(amount) && entry.length <= SHORT_ENTRY_BYTES && !this.isUnique;
     if (!isSurelyValid) this.checkEntry(entry, rowKey, amount);
     return amount;
