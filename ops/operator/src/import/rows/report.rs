@@ -126,7 +126,9 @@ pub(in crate::import) fn report(
     report.settle_encoding(&mut input, schema);
     let mut rounds = 1..ROUNDS_MAX;
     loop {
-        let rows = match Rows::new(&input, schema, report.options.clone()) {
+        // The error for a header extends this command line.
+        let options = RowOptions { command_line: report.command_line(), ..report.options.clone() };
+        let rows = match Rows::new(&input, schema, options) {
             Ok(rows) => rows,
             Err(error) if report.lines.is_empty() => return error,
             Err(error) => return CliError::input(report.text()).and(error),
@@ -265,15 +267,11 @@ impl Report {
         self.lines.iter().map(text).collect::<Vec<_>>().join("\n")
     }
 
-    /// Returns the user's command line with all fixes.
+    /// Returns the user's command line with the fixes that keep all data.
     fn command_line(&self) -> String {
         let mut command_line = self.options.command_line.clone();
-        for (separator, is_loss) in [(" ", false), (" # ", true)] {
-            let lines = self.lines.iter().filter(|line| line.is_loss == is_loss);
-            let words = words(lines.flat_map(|line| &line.fixes));
-            if !words.is_empty() {
-                command_line.extend([separator, words.as_str()]);
-            }
+        for fix in self.lines.iter().filter(|line| !line.is_loss).flat_map(|line| &line.fixes) {
+            command_line += &format!(" {fix}");
         }
         command_line
     }
@@ -292,10 +290,14 @@ impl Report {
             if self.has_open_column() {
                 hint += ". Without a FIELD, `#N=` leaves its column out";
             }
-            if self.lines.iter().any(|line| line.is_loss) {
+            let mut command_line = self.command_line();
+            let losses = self.lines.iter().filter(|line| line.is_loss);
+            let losses = words(losses.flat_map(|line| &line.fixes));
+            if !losses.is_empty() {
+                command_line += &format!(" # {losses}");
                 hint += ". Those after the lone `#` leave out data, so remove it only if you accept that";
             }
-            hint += &format!(":\n{}", self.command_line());
+            hint += &format!(":\n{command_line}");
         }
         let asks_for_column =
             self.fixes().any(|fix| matches!(fix, Fix::Title(_) | Fix::OpenColumn(_)));
