@@ -15,7 +15,6 @@ enum Name<'a> {
     /// The table and the name of a configuration key.
     ConfigKey(&'a str, &'a str),
     /// A command or one of its flags, as a line of `command-line.txt` begins.
-    #[allow(dead_code, reason = "the list has such a name only if a release withdraws one")]
     Usage(&'a str),
     /// A line of `tests/names.ts` in the frozen project, without its comma. A type includes its members.
     TypeScript(&'a str),
@@ -25,6 +24,7 @@ const WITHDRAWN: &[Name<'static>] = &[
     // Second names from 0.1.0, which the recordings of releases up to 0.1.6 have.
     Field("/in-force"),
     Field("/history/manner"),
+    Usage("quorate module search --steps default 10000"),
     // A test of 0.2.0 could state rules.
     TypeScript("testing.Call<any>"),
     TypeScript("testing.State"),

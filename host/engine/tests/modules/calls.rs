@@ -318,7 +318,7 @@ fn failed_hook_is_reported_and_a_refused_command_is_not() {
         instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
     }
     let failed = |hook: &str, timer| {
-        let text = format!("{hook} failed: no\\u{{a}} (code 7)");
+        let text = format!("{hook} failed: no\\n (code 7)");
         Diagnostic::HookFailed { text, timer }
     };
     let expected = [
