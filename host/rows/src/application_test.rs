@@ -389,6 +389,15 @@ fn timers_schedules_and_failures_are_told_apart() {
 }
 
 #[test]
+fn timer_is_shown_by_its_name_and_its_declared_key() {
+    let declared = vec![declared("holds", "timers", &["string", "u8"])];
+    let application = Fixture { declared, ..Fixture::default() }.application();
+    assert_eq!(application.show_timer(b"holds\0ann\0\x01\xc8"), "holds ann, 200");
+    assert_eq!(application.show_timer(b"quorate:schedule nightly 3"), "nightly");
+    assert_eq!(application.show_timer(b"tick"), "tick");
+}
+
+#[test]
 fn search_among_many_timers_ends_early_and_can_be_continued() {
     let mut fixture = Fixture::default();
     // One page looks at no more than 10,000 timers. The only failing timer is due last, so the first page is empty.

@@ -49,6 +49,18 @@ impl Application {
         Ok(TimerPage { timers: page.items, next: page.next })
     }
 
+    /// Returns the name and the key of the timer that the module knows by the bytes `stored`, such as `holds 7`.
+    pub fn show_timer(&self, stored: &[u8]) -> String {
+        let Purpose { name, key, .. } = self.purpose(TimerEvent::Module(stored));
+        if name == NO_COLLECTION {
+            key
+        } else if key.is_empty() {
+            name
+        } else {
+            format!("{name} {key}")
+        }
+    }
+
     /// Returns the keys to scan for `filter`. The state lists each timer twice: by event, and by due time. Schedules
     /// come from the first list, and the timers of the other filters from the second.
     fn timer_span(&self, filter: TimerFilter) -> Result<Span, ReadError> {

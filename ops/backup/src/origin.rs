@@ -1,6 +1,8 @@
 //! Describes an operation of the log for people: when it ran, who sent it, and what it asked for. `backup history`
 //! and `backup compare` print this next to each change or difference.
 
+use std::sync::Arc;
+
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
 use quorate_core::module::PayloadKind;
@@ -9,7 +11,8 @@ use quorate_core::{correction, query};
 use quorate_deployment::dry_run::answers::PayloadText;
 use quorate_engine::Engine;
 use quorate_layout::names::{BACKGROUND_TIMER, CLIENT_CAPABILITY};
-use quorate_rows::show_value;
+use quorate_rows::{Application, show_value};
+use quorate_upgrade::declared;
 
 use crate::replay::Step;
 
@@ -63,9 +66,8 @@ impl Origin {
         operation: &Operation,
         engine: &Engine,
     ) -> Result<Self, Fault> {
-        let state = &**step.before;
-        let caller = caller_of(operation, state)?;
-        let Description { cause, text } = describe(operation, state, engine)?;
+        let caller = caller_of(operation, &**step.before)?;
+        let Description { cause, text } = describe(operation, step.before, engine)?;
         Ok(Self {
             time_us: step.result.time_us,
             index: step.result.index,
@@ -117,7 +119,7 @@ struct Description {
 
 fn describe(
     operation: &Operation,
-    state: &dyn StateView,
+    state: &Arc<dyn StateView>,
     engine: &Engine,
 ) -> Result<Description, Fault> {
     let of_session =
@@ -129,7 +131,7 @@ fn describe(
         Operation::Command { payload, .. }
         | Operation::KeyedCommand { payload, .. }
         | Operation::UserCommand { payload, .. } => {
-            Description { cause: Cause::Command, text: command_text(payload, state, engine)? }
+            Description { cause: Cause::Command, text: command_text(payload, &**state, engine)? }
         }
         Operation::OperatorCommand { payload, .. } => {
             let change = correction::describe(payload).unwrap_or_else(|| hex::encode(payload));
@@ -144,7 +146,7 @@ fn describe(
             Some(TimerEvent::Acknowledgement(session)) => {
                 of_session(session, "acknowledged requests")
             }
-            Some(TimerEvent::Module(key)) => of_timer(timer_text(key)),
+            Some(TimerEvent::Module(key)) => of_timer(timer_text(key, state, engine)?),
             None => of_timer("timer".to_owned()),
         },
         Operation::Activate { hash, .. }
@@ -165,13 +167,14 @@ fn describe(
 }
 
 /// Names a timer of the module. The library sets one of its own to upgrade a table, whose key no author knows.
-fn timer_text(key: &[u8]) -> String {
+fn timer_text(key: &[u8], state: &Arc<dyn StateView>, engine: &Engine) -> Result<String, Fault> {
     if let Some(table) = key.strip_prefix(BACKGROUND_TIMER) {
         let (_format, table) = show_value(table);
-        return format!("upgrade of the table {table}");
+        return Ok(format!("upgrade of the table {table}"));
     }
-    let (_format, key) = show_value(key);
-    format!("timer {key}")
+    let declared = declared::collections(&**state, engine)?;
+    let application = Application { state: Arc::clone(state), declared };
+    Ok(format!("timer {}", application.show_timer(key)))
 }
 
 /// Lets the active module convert a command to JSON. Without a module, returns hexadecimal digits.
