@@ -33,6 +33,7 @@ use crate::failure::{Failure, ModuleError, Problem};
 use crate::library::Library;
 use crate::notes::Note;
 use crate::recorder::{InstanceMode, RecordedCall, Recorder};
+use crate::replay::KeyWriter;
 use crate::sim::expect_sound;
 
 mod check;
@@ -459,7 +460,7 @@ impl SimMachine {
         skips: &[Skip],
     ) -> Result<AppliedOperation, Problem> {
         let index = self.index + 1;
-        let description = describe(&operations[0], index);
+        let description = describe(&operations[0], index, &KeyWriter::default());
         let entry = Entry {
             // Each entry advances the time by a microsecond.
             time_us: self.now_us.saturating_add(1),
@@ -496,24 +497,35 @@ impl SimMachine {
         let broken_rule = self.check_rules(&entry.operations[0], &first)?;
         self.commit(index, &first);
         self.validate_records(&description)?;
-        if self.ends_a_step(&entry.operations[0])? {
-            // A failed hook is the likely cause of a broken invariant.
-            let step = match self.failed_hooks.get(hooks_before) {
-                Some(FailedHook { hook, failure }) => {
-                    format!("{description}, in which {hook} failed with {failure}")
-                }
-                None => description,
-            };
-            if !(self.invariants.skips_idle_steps
-                && search::is_idle(&entry.operations[0], &first.calls))
+        let operation = &entry.operations[0];
+        if self.ends_a_step(operation)? {
+            if !(self.invariants.skips_idle_steps && search::is_idle(operation, &first.calls))
+                && let Some(BrokenInvariant { name, message }) = self.newly_broken_invariant()?
             {
-                self.check_invariants(&step)?;
+                let step = self.describe_step(operation, hooks_before)?;
+                return Err(Problem::Invariant { name, step, message });
             }
             if let Some(broken) = broken_rule {
-                return Err(broken.into_problem(&step));
+                return Err(broken.into_problem(&self.describe_step(operation, hooks_before)?));
             }
         }
         Ok(first)
+    }
+
+    /// Describes the last entry, which has broken an invariant or a rule. `hooks_before` counts the earlier failed hooks.
+    fn describe_step(&self, operation: &Operation, hooks_before: usize) -> Result<String, Problem> {
+        let keys = match operation {
+            Operation::FireTimer { .. } => KeyWriter::from_declared(&self.declared()?),
+            _ => KeyWriter::default(),
+        };
+        let description = describe(operation, self.index, &keys);
+        // A failed hook is the likely cause of a broken invariant.
+        Ok(match self.failed_hooks.get(hooks_before) {
+            Some(FailedHook { hook, failure }) => {
+                format!("{description}, in which {hook} failed with {failure}")
+            }
+            None => description,
+        })
     }
 
     /// Keeps the writes of an applied entry, advances index and time, forgets the clients of ended sessions, and
@@ -682,7 +694,7 @@ impl SimMachine {
 }
 
 /// Describes an operation for error messages.
-fn describe(operation: &Operation, index: u64) -> String {
+fn describe(operation: &Operation, index: u64, keys: &KeyWriter) -> String {
     let what = match operation {
         Operation::CreateSession(NewSession { session, .. }) => {
             format!("the creation of session {session}")
@@ -712,7 +724,7 @@ fn describe(operation: &Operation, index: u64) -> String {
             Some(TimerEvent::Acknowledgement(session)) => {
                 format!("the repeated hook for the acknowledgement of session {session}")
             }
-            Some(TimerEvent::Module(key)) => format!("timer {}", divergence::text(key)),
+            Some(TimerEvent::Module(key)) => format!("timer {}", keys.timer(key)),
             None => "an unknown timer".to_owned(),
         },
         Operation::Activate { .. } | Operation::ActivateDescribed { .. } => {

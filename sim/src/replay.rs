@@ -45,6 +45,7 @@ pub use call::Call;
 use call::Input;
 use conversion::Conversion;
 use data::{SavedData, SavedView};
+pub(crate) use key_writer::KeyWriter;
 pub use outcome::{CallResult, Outcome, Write};
 #[cfg(feature = "wasm")]
 pub use recording::{Deployment, LoggedCall, LoggedEntry, SaveOptions};

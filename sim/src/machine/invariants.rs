@@ -92,19 +92,24 @@ impl SimMachine {
 
     /// Fails if `step` has broken an invariant. `step` describes it for the error.
     pub(super) fn check_invariants(&mut self, step: &str) -> Result<(), Problem> {
-        // During a split, a cluster may have only a part of its data.
-        if self.invariants.is_off || split::current(&*self.state)?.is_some() {
-            return Ok(());
-        }
-        let mut tolerated = std::mem::take(&mut self.invariants.failing);
-        let broken = self.tolerate_broken_invariants()?;
-        tolerated.extend(self.accepted_invariants(&broken));
-        match broken.into_iter().find(|broken| !tolerated.contains(&broken.name)) {
+        match self.newly_broken_invariant()? {
             Some(BrokenInvariant { name, message }) => {
                 Err(Problem::Invariant { name, step: step.to_owned(), message })
             }
             None => Ok(()),
         }
+    }
+
+    /// Returns the first invariant that has begun to fail since the last check.
+    pub(super) fn newly_broken_invariant(&mut self) -> Result<Option<BrokenInvariant>, Problem> {
+        // During a split, a cluster may have only a part of its data.
+        if self.invariants.is_off || split::current(&*self.state)?.is_some() {
+            return Ok(None);
+        }
+        let mut tolerated = std::mem::take(&mut self.invariants.failing);
+        let broken = self.tolerate_broken_invariants()?;
+        tolerated.extend(self.accepted_invariants(&broken));
+        Ok(broken.into_iter().find(|broken| !tolerated.contains(&broken.name)))
     }
 
     fn accepted_invariants(&self, broken: &[BrokenInvariant]) -> Vec<String> {

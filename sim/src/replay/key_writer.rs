@@ -14,7 +14,7 @@ use crate::library::Library;
 
 /// Shows the keys of one module. A key without declared types is shown as a [`StoredKey`] is.
 #[derive(Debug, Clone, Default)]
-pub(super) struct KeyWriter(Arc<Vec<KeyForm>>);
+pub(crate) struct KeyWriter(Arc<Vec<KeyForm>>);
 
 /// The form of the keys of a collection, an index or a kind of timers.
 #[derive(Debug)]
@@ -38,10 +38,13 @@ impl KeyWriter {
     /// The module must be loaded.
     pub(super) fn new(library: &Library, module: ModuleHash) -> Result<Self, Fault> {
         let all = declared::of_module(&InMemoryState::default(), library, module)?;
-        let all = all.unwrap_or_default();
         library.take_notes();
+        Ok(Self::from_declared(&all.unwrap_or_default()))
+    }
+
+    pub(crate) fn from_declared(all: &[Declared]) -> Self {
         let form = |one: &Declared| {
-            let names = one.whole_key(&all)?;
+            let names = one.whole_key(all)?;
             Some(KeyForm {
                 name: one.name.clone(),
                 is_timer: one.kind == "timers",
@@ -49,14 +52,14 @@ impl KeyWriter {
                 parts: names.iter().map(|name| KeyType::named(name)).collect::<Option<_>>()?,
             })
         };
-        Ok(Self(Arc::new(all.iter().filter_map(form).collect())))
+        Self(Arc::new(all.iter().filter_map(form).collect()))
     }
 
     pub(super) fn row(&self, key: &[u8]) -> String {
         self.show(key, false)
     }
 
-    pub(super) fn timer(&self, key: &[u8]) -> String {
+    pub(crate) fn timer(&self, key: &[u8]) -> String {
         self.show(key, true)
     }
 

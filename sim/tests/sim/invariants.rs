@@ -148,6 +148,36 @@ fn timers_ends_of_sessions_and_passing_time_are_steps_too() {
     assert_broken(machine.advance(2 * LEASE), &["after an advance", "the lease is over"]);
 }
 
+const FEES: Timers<(String, u8)> = Timers::new("fees");
+
+struct Fees;
+
+#[module(name = "fees", collections(CENTS, TOTAL))]
+impl Fees {
+    #[command]
+    fn plan_fee(cx: &mut Context<Self>, account: String, cents: u8) -> Result<()> {
+        FEES.set(cx, &(account, cents), cx.time().after(LEASE));
+        Ok(())
+    }
+
+    #[timer(FEES)]
+    fn charge(cx: &mut Context<Self>, fee: (String, u8)) -> Result<()> {
+        CENTS.insert(cx, &fee.0, &u64::from(fee.1))
+    }
+
+    #[invariant]
+    fn total_is_the_sum(cx: &ReadContext) -> Result<()> {
+        check_total(cx)
+    }
+}
+
+#[test]
+fn failure_names_a_timer_by_its_declared_key() {
+    let mut sim = Sim::native::<Fees>();
+    sim.plan_fee("ann", 200).unwrap();
+    assert_broken(sim.machine().advance(LEASE), &[r#"fails after timer fees "ann",200 (entry"#]);
+}
+
 #[test]
 fn broken_invariant_is_reported_once() {
     let mut sim = Sim::native::<Bank>();
