@@ -270,6 +270,9 @@ impl Replay {
     fn save_command(&self) -> String {
         let mut command =
             format!("quorate replay save {}:{}", self.call.entry, self.call.operation);
+        if self.data.is_whole_state {
+            command.push_str(" --whole-state");
+        }
         for name in &self.invariants {
             command.extend([" --invariant ", name.as_str()]);
         }

@@ -129,11 +129,12 @@ fn migration_runs_on_all_rows_or_says_how_to_save_the_call_again() {
     let Files { small, whole } = files_of(SUM);
     assert_eq!(result::<migrating::Bank>(&whole), "ok 500");
 
-    let save = format!("`quorate replay save {}:0 --module FILE.wasm`", small.call().entry);
-    for (error, cause) in [
-        (small.run::<migrating::Bank>().unwrap_err(), "migration reads"),
-        (whole.run::<unrelated::Bank>().unwrap_err(), "from the state version 1 to 3"),
+    let entry = small.call().entry;
+    for (error, cause, flag) in [
+        (small.run::<migrating::Bank>().unwrap_err(), "migration reads", ""),
+        (whole.run::<unrelated::Bank>().unwrap_err(), "version 1 to 3", " --whole-state"),
     ] {
+        let save = format!("`quorate replay save {entry}:0{flag} --module FILE.wasm`");
         let message = error.to_string();
         assert!(message.contains(cause) && message.contains(&save), "{message}");
     }
