@@ -247,6 +247,23 @@ async fn bisect_finds_a_failure_that_has_healed_with_a_later_invariant() {
 }
 
 #[test]
+fn bisect_writes_its_file_beside_an_earlier_one() {
+    let files = Files::new();
+    let dev = files.start_dev(&with_invariant(Tally::new(1, 1), 1));
+    dev.json(&["call", "--hex", "61"]);
+    let called = dev.json(&["call", "--hex", "61"]);
+    let entry = called["commit-index"].as_str().unwrap();
+    for number in ["", "-2", "-3"] {
+        let mut bisect = Command::new(QUORATE);
+        bisect.args(["replay", "bisect", "-o", "json", "--timeout", "30s"]);
+        bisect.args(["--endpoints", &dev.endpoint]).current_dir(files.0.path());
+        let name = format!("replay-{entry}{number}.json");
+        assert_eq!(json_of(&bisect.output().unwrap(), 5)["saved"]["file"], name);
+        assert!(Path::new(&files.path(&name)).is_file());
+    }
+}
+
+#[test]
 fn call_is_saved_for_the_state_version_of_a_later_module() {
     let files = Files::new();
     let dev = files.start_dev(&without_invariant());

@@ -73,6 +73,8 @@ pub struct Breach {
     pub invariant: BrokenInvariant,
     /// False if the invariant could not run before the operation, for example because the operation has deployed it.
     pub held_before: bool,
+    /// The last whole entry that was checked before the operation. A migration in steps began after it.
+    pub previous_entry: u64,
 }
 
 /// Searches the operations after the entry `after`, or all operations if it is 0.
@@ -280,8 +282,9 @@ impl<'a> Search<'_, 'a> {
         }
         let origin = self.origin(step, point.position)?;
         let held_before = self.holding.contains(&invariant.name);
+        let previous_entry = self.checked.index.min(point.index - 1);
         self.accept(point, outcome, &copy)?;
-        self.findings.breach = Some(Breach { origin, invariant, held_before });
+        self.findings.breach = Some(Breach { origin, invariant, held_before, previous_entry });
         Err(Stop::Found)
     }
 

@@ -1,8 +1,8 @@
 //! `quorate replay bisect`: finds the operation that has first broken an invariant, and saves its call as a test.
 
 use clap::Args;
-use quorate_backup::Step;
 use quorate_backup::bisect::{Breach, Effort, Findings, bisect};
+use quorate_backup::{Cause, Step};
 use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
 use quorate_sim::replay::{Deployment, Replay, SaveOptions};
@@ -88,7 +88,7 @@ pub(crate) async fn run(args: &ReplayBisectArgs, options: &GlobalArgs) -> Result
     let saved = match (&replay, named_file) {
         (Ok(Some(replay)), Some(file)) => file.write(replay).map(Some),
         (Ok(Some(replay)), None) => {
-            let file = args.file.open(replay.call().entry, options);
+            let file = args.file.open_or_number(replay.call().entry, options);
             file.and_then(|file| file.write(replay)).map(Some)
         }
         (Ok(None), _) => Ok(None),
@@ -96,7 +96,8 @@ pub(crate) async fn run(args: &ReplayBisectArgs, options: &GlobalArgs) -> Result
     };
     let unsaved = saved.as_ref().err().cloned();
     let output = BisectOutput::new(&findings, saved.ok().flatten());
-    print_result(&output, |output| output.text(&findings), options)?;
+    let has_no_call = matches!(replay, Ok(None));
+    print_result(&output, |output| output.text(&findings, has_no_call), options)?;
     match (verdict(&findings), unsaved) {
         (Err(error), Some(unsaved)) => {
             let hint = "`quorate replay save` saves that call without the invariant";
@@ -126,10 +127,29 @@ fn breaking_call(
     Ok(None)
 }
 
+/// Says why a breach has no call to save, and how to reproduce it instead.
+fn without_call(Breach { origin, held_before, previous_entry, .. }: &Breach) -> String {
+    let index = origin.index;
+    if !held_before {
+        "no file was written, because the cause may be older than this entry".to_owned()
+    } else if origin.cause == Cause::Deployment {
+        format!(
+            "no file was written, because the cause is a deployment, not a call. To test a fixed migration:\n  \
+             quorate backup extract --entry {previous_entry} before.snapshot\n  \
+             quorate data check --snapshot before.snapshot --module FILE"
+        )
+    } else {
+        format!(
+            "no file was written, because the cause is not a call, but for example the passage of time. To get the \
+             data:\n  quorate backup extract --entry {index} broken.snapshot"
+        )
+    }
+}
+
 /// Succeeds only if each invariant has held in each state.
 fn verdict(findings: &Findings) -> Result {
     let broken = |text| CliError::new(ErrorKind::Unhealthy, Slug::InvariantBroken, text);
-    if let Some(Breach { origin, invariant, held_before }) = &findings.breach {
+    if let Some(Breach { origin, invariant, held_before, .. }) = &findings.breach {
         let name = &invariant.name;
         let index = origin.index;
         return Err(if *held_before {
@@ -167,7 +187,7 @@ impl<'a> BisectOutput<'a> {
         }
     }
 
-    fn text(&self, findings: &Findings) -> String {
+    fn text(&self, findings: &Findings, has_no_call: bool) -> String {
         let mut lines = coverage(findings);
         for (index, invariant) in &findings.older_failures {
             let message = one_line(&invariant.message);
@@ -181,7 +201,9 @@ impl<'a> BisectOutput<'a> {
         if let Some(saved) = &self.saved {
             lines.push(saved.text());
         } else if let Some(cause) = &self.cause {
-            lines.push(format!("{}\n{}\n\nno file was written", OriginOutput::HEADER, cause.row()));
+            let breach = findings.breach.as_ref().filter(|_| has_no_call);
+            let unsaved = breach.map_or_else(|| "no file was written".to_owned(), without_call);
+            lines.push(format!("{}\n{}\n\n{unsaved}", OriginOutput::HEADER, cause.row()));
         }
         lines.join("\n")
     }
@@ -209,4 +231,36 @@ fn coverage(findings: &Findings) -> Vec<String> {
         lines.push("  the archive lacks the entries between these ranges".to_owned());
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_backup::Origin;
+    use quorate_backup::invariants::BrokenInvariant;
+
+    use super::*;
+
+    #[test]
+    fn breach_without_a_call_says_why_and_how_to_go_on() {
+        for (cause, held_before, expected) in [
+            (Cause::Deployment, true, "extract --entry 37 before.snapshot"),
+            (Cause::Other, true, "extract --entry 41 broken.snapshot"),
+            (Cause::Deployment, false, "may be older"),
+        ] {
+            let origin = Origin {
+                time_us: 0,
+                index: 41,
+                position: 0,
+                caller: None,
+                user: None,
+                cause,
+                command: String::new(),
+            };
+            let invariant = BrokenInvariant { name: "total".to_owned(), message: String::new() };
+            let breach = Some(Breach { origin, invariant, held_before, previous_entry: 37 });
+            let findings = Findings { breach, ..Findings::default() };
+            let text = BisectOutput::new(&findings, None).text(&findings, true);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }

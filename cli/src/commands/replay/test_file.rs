@@ -30,6 +30,15 @@ impl FileArgs {
         TestFile::open(self.out.clone().unwrap_or_else(default), options)
     }
 
+    /// Like [`FileArgs::open`], but adds a number to the default name if that file may not be replaced.
+    pub(super) fn open_or_number(&self, index: u64, options: &GlobalArgs) -> Result<TestFile> {
+        self.open(index, options).or_else(|error| {
+            let numbered = |number| PathBuf::from(format!("replay-{index}-{number}.json"));
+            let free = (2..u32::MAX).map(numbered).find(|path| fs::symlink_metadata(path).is_err());
+            TestFile::open(free.ok_or(error)?, options)
+        })
+    }
+
     /// Returns the file of `--out`, whose name is known before the entry is.
     pub(super) fn open_if_named(&self, options: &GlobalArgs) -> Result<Option<TestFile>> {
         self.out.clone().map(|path| TestFile::open(path, options)).transpose()
