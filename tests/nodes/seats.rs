@@ -202,6 +202,28 @@ async fn wait_for_a_seat_begins_anew_once_its_node_has_answered() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn step_of_the_wall_clocks_does_not_shorten_the_wait_for_a_seat() {
+    let mut cluster = start().await;
+    let wiped_at = Instant::now();
+    wipe(&mut cluster, 2).await;
+    wait_for_claim(&cluster, 1002).await;
+    for host in cluster.hosts.values() {
+        host.driver.shift_wall_clock(LONG_SILENCE.as_micros() as i64);
+    }
+    assert_eq!(take_seat(&mut cluster, 2).await, 1002);
+    assert!(wiped_at.elapsed() > Duration::from_secs(29));
+}
+
+/// Waits until node 1 has reserved the id `node` for an empty node.
+async fn wait_for_claim(cluster: &Cluster, node: NodeId) {
+    wait_until("the seat is claimed", || {
+        let plan = query::membership_plan(&*cluster.hosts[&1].group.state().view()).unwrap();
+        plan.is_some_and(|plan| plan.members.contains_key(&node))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     let mut cluster = start().await;
     wipe(&mut cluster, 2).await;

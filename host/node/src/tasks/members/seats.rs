@@ -114,10 +114,13 @@ impl Members {
             None if occupants.is_empty() => return Err(self.refuse_closed_seat(seat)),
             None => self.claim(&mut plan, &membership, seat).await?,
         };
-        // Either this leader has seen the whole silence, or earlier leaders have left the claim in place.
-        if let Some(&occupant) = occupants.iter().find(|occupant| !silent.contains(occupant))
-            && self.age_of_reservation(&plan.members[&node]) < silence
-        {
+        // Either this leader has seen the whole silence, or earlier leaders have left the claim in place. A recent answer
+        // outweighs the claim's age, which wall clocks can overstate.
+        let is_old_claim = self.age_of_reservation(&plan.members[&node]) >= silence;
+        let answering = consensus.answering(silence);
+        let is_gone =
+            |id: &NodeId| silent.contains(id) || (is_old_claim && !answering.contains(id));
+        if let Some(&occupant) = occupants.iter().find(|occupant| !is_gone(occupant)) {
             return Err(MembersError::SeatOccupied { node: occupant, silence });
         }
         // A learner has no vote to pass on, so it leaves at once.
