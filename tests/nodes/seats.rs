@@ -214,6 +214,15 @@ async fn step_of_the_wall_clocks_does_not_shorten_the_wait_for_a_seat() {
     assert!(wiped_at.elapsed() > Duration::from_secs(29));
 }
 
+#[tokio::test(start_paused = true)]
+async fn removal_closes_a_claimed_seat() {
+    let mut cluster = start().await;
+    wipe(&mut cluster, 2).await;
+    wait_for_claim(&cluster, 1002).await;
+    cluster.remove(2).await.unwrap();
+    assert_waits(&cluster, 2, "`quorate cluster seat open 2`").await;
+}
+
 /// Waits until node 1 has reserved the id `node` for an empty node.
 async fn wait_for_claim(cluster: &Cluster, node: NodeId) {
     wait_until("the seat is claimed", || {

@@ -182,6 +182,11 @@ impl Members {
             if plan.members.remove(&node).is_none() {
                 return Err(unknown_node(node));
             }
+            // An empty node may have claimed the seat. That reservation would leave the seat open.
+            let members = self.node.consensus.members();
+            if let Some(claim) = seats::reservation(plan, &members, seat_of(node)) {
+                plan.members.remove(&claim);
+            }
             self.check_majority_without(node, plan, present)
         };
         let plan = self.plan().await?;
