@@ -291,17 +291,29 @@ const OTHER_FUNCTIONS = [
   "let turns = 0; by((row) => row.a, {}, rows().upgrade(2, t.json(), (old) => ({ ...old, c: ++turns })))",
 ];
 
+/** Asks for the index entries of one row of the case `at`. @param {WebAssembly.Module} module @param {number} at */
+function listEntries(module, at) {
+  const withLength = (/** @type {string} */ text) => `${String.fromCharCode(text.length)}\0\0\0${text}`;
+  const fields = [`rows-${at}`, `rows-${at}\0${"\0".repeat(8)}`, '{"a":"ann","b":1}'];
+  return call(module, "quorate_check_data", LIST_ENTRIES, Buffer.from(fields.map(withLength).join("")));
+}
+
 test("only a formula runs without a region", async () => {
   const cases = [...FORMULAS, ...OTHER_FUNCTIONS];
   const { code } = await build(cases, { definition: "stateVersion: 2" });
   const module = new WebAssembly.Module(new Uint8Array(code));
-  const withLength = (/** @type {string} */ text) => `${String.fromCharCode(text.length)}\0\0\0${text}`;
   for (const [at, text] of cases.entries()) {
-    const fields = [`rows-${at}`, `rows-${at}\0${"\0".repeat(8)}`, '{"a":"ann","b":1}'];
-    const body = Buffer.from(fields.map(withLength).join(""));
-    const listEntries = () => call(module, "quorate_check_data", LIST_ENTRIES, body);
-    if (at < FORMULAS.length) assert.equal(listEntries()[0], 0, text);
-    else assert.throws(listEntries, /the module calls checkpoint/, text);
+    if (at < FORMULAS.length) assert.equal(listEntries(module, at)[0], 0, text);
+    else assert.throws(() => listEntries(module, at), /the module calls checkpoint/, text);
+  }
+});
+
+test("a formula keeps its region if a row inherits the author's code", async () => {
+  for (const get of ["() => ++turns", "(() => ++turns).bind()"]) {
+    const before = `let turns = 0; Object.defineProperty(String.prototype, "turn", { get: ${get} });`;
+    const { code } = await build(["by((row) => row.a + row.a.turn)"], { before });
+    const module = new WebAssembly.Module(new Uint8Array(code));
+    assert.throws(() => listEntries(module, 0), /the module calls checkpoint/, get);
   }
 });
 

@@ -2,9 +2,11 @@
 //
 // A *formula* computes its result from its argument with operators and literals alone, as `(row) => [row.city, row.name]`
 // and `(old) => ({ ...old, cents: 100 * old.euros })` do. It uses no outer variable, calls nothing, and assigns to no
-// property. A decoded row is plain data, so a formula leaves nothing behind.
+// property. A decoded row is plain data, so a formula leaves nothing behind, unless the author has put code on
+// the built-in prototypes.
 
 import { names } from "./constants.mjs";
+import { valuesIn } from "./heap.mjs";
 
 /** The tag of the library's request, which also has the function and a byte for the answer. */
 export const FORMULA = "'formula";
@@ -27,7 +29,7 @@ const INSTRUCTIONS = names(`
 export function markFormulas(heap, memory) {
   const { requests } = heap.roots;
   // An older library has none.
-  if (typeof requests === "string") return;
+  if (typeof requests === "string" || prototypesReachAuthor(heap)) return;
   for (const subject of heap.object(requests).slots.slice(1)) {
     const [tag, ofRow, answer] = heap.object(Number(subject)).slots;
     if (tag !== FORMULA || typeof ofRow === "string") continue;
@@ -37,6 +39,24 @@ export function markFormulas(heap, memory) {
       memory[Number(heap.object(Number(answer)).slots[0])] = 1;
     }
   }
+}
+
+/**
+ * Returns true if plain data may inherit a function of the author. An operator can run it without a call, as a getter or
+ * as `toString`.
+ *
+ * @param {import("./heap.mjs").Heap} heap
+ */
+function prototypesReachAuthor(heap) {
+  const reached = new Set(heap.roots.prototypes);
+  for (const value of reached) {
+    if (typeof value === "string") continue;
+    const object = heap.object(value);
+    // A proxy or a bound function hides the code that it runs.
+    if (object.kind === "unknown" || (object.code && !heap.code(object.code).isOfLibrary)) return true;
+    for (const next of [object.prototype, ...valuesIn(object)]) reached.add(next);
+  }
+  return false;
 }
 
 /** @param {import("./heap.mjs").Instruction} instruction */
