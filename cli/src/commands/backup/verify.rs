@@ -112,13 +112,19 @@ async fn verify_service(args: &BackupVerifyArgs, pattern: &str, options: &Global
     ArchiveArgs::check_key_is_file(args.archive.key_file())?;
     let mut archives = Vec::new();
     let mut errors = Vec::new();
-    for chosen in chosen_clusters(pattern, options)? {
-        match verify_partition(args, &chosen, options).await {
+    let clusters = chosen_clusters(pattern, options)?;
+    for chosen in &clusters {
+        match verify_partition(args, chosen, options).await {
             Ok(output) => archives.push(output),
             Err(error) => errors.push(error.about(chosen.archives.name())),
         }
     }
-    errors.extend(check_covers_service(&archives, options).await.err());
+    let coverage = if args.no_replay {
+        check_first_confirms_file(&clusters[0].cluster, options).await
+    } else {
+        check_covers_service(&archives, options).await
+    };
+    errors.extend(coverage.err());
     print_result(&ServiceOutput { archives }, ServiceOutput::text, options)?;
     errors.into_iter().reduce(CliError::and).map_or(Ok(Exit::OK), Err)
 }
@@ -133,6 +139,21 @@ async fn check_covers_service(archives: &[ArchiveOutput], options: &GlobalArgs) 
     }
     // The archive may end before the last split.
     options.check_lists_all_partitions().await
+}
+
+/// Like [`check_covers_service`], without a replay. Only partition 1 then knows the count, so it must answer.
+async fn check_first_confirms_file(first: &Cluster, options: &GlobalArgs) -> Result<()> {
+    if options.partition.is_some() {
+        return Ok(());
+    }
+    let Some(service) = options.chosen_service()? else { return Ok(()) };
+    let place = first.stored_place().await.map_err(|error| {
+        error
+            .about("the services file may lack partitions, and partition 1 has not confirmed it")
+            .hint("verify without --no-replay, or choose one archive with --partition")
+    })?;
+    let count = place.map_or(1, |place| place.count);
+    check_count_is_listed(&service.name, count, service.listed_count())
 }
 
 async fn verify_partition(

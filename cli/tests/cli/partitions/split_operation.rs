@@ -145,6 +145,7 @@ async fn verification_notices_missing_partitions_while_the_clusters_are_down() {
     wait_for_backup(&bank, 1).await;
     wait_for_backup(&bank, 2).await;
     drop(backup);
+    let first_endpoint = bank.clusters[0].endpoint.clone();
     bank.clusters[0].endpoint = format!("tcp://127.0.0.1:{}", free_ports());
 
     let verify = "backup verify --from archives/{name}";
@@ -153,7 +154,15 @@ async fn verification_notices_missing_partitions_while_the_clusters_are_down() {
     bank.list_as_partitions(&[0]);
     bank.check(verify, 1, "bank has 2 partitions, but the services file lists only 1");
     bank.check(&format!("{verify} --partition 1"), 0, "can be restored");
-    bank.check(&format!("{verify} --no-replay"), 0, "the services file may lack partitions");
+    bank.check(&format!("{verify} --no-replay"), 3, "the services file may lack partitions");
+    bank.check(&format!("{verify} --no-replay --partition 1"), 0, "have correct checksums");
+
+    // Without a replay, the count comes from partition 1.
+    bank.clusters[0].endpoint = first_endpoint;
+    bank.list_as_partitions(&[0]);
+    bank.check(&format!("{verify} --no-replay"), 1, "the services file lists only 1");
+    bank.list_as_partitions(&[0, 1]);
+    bank.check(&format!("{verify} --no-replay"), 0, "bank-2: timeline");
 }
 
 #[tokio::test]
