@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use futures::future::join_all;
 use quorate_backup::time::{self, Moment};
 use quorate_backup::{Point, Replay};
 use quorate_core::state::StateView;
@@ -21,6 +22,7 @@ use quorate_operator::pairs::{Agreement, ArchivedPartition, ArchivedService};
 use quorate_operator::split::describe_count;
 use serde::Serialize;
 
+use crate::cluster_choice::ListedCluster;
 use crate::commands::backup::location::ArchiveArgs;
 use crate::commands::backup::moment::parse_time;
 use crate::commands::backup::pattern::{NamedArchive, PLACEHOLDER, PossibleArchives};
@@ -31,6 +33,7 @@ use crate::error::{CliError, Exit, Result};
 use crate::local_node::config::ConfigSourceArgs;
 use crate::options::GlobalArgs;
 use crate::services::{Service, Services};
+use crate::terminal::confirm::confirm;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
@@ -152,6 +155,9 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
         // Fails if a pair disagrees.
         agreement.verdict()?;
     }
+    for (service, restored) in file.services.iter().zip(&services) {
+        confirm_left_behind(service, restored.partitions, options).await?;
+    }
 
     // If one restore fails, the others still run. The output has the command with which the user can repeat it.
     let mut errors = Vec::new();
@@ -225,6 +231,28 @@ fn check_count_in_file(service: &Service, count: usize) -> Result<()> {
     Err(CliError::input(text).hint(format!(
         "give {name} `count = {count}` in each services file, or remove its further clusters"
     )))
+}
+
+/// Asks for consent if a cluster after the first `count` still serves as a partition. No restored cluster replaces it,
+/// so clients that have followed its split would not notice the restore.
+async fn confirm_left_behind(service: &Service, count: u32, options: &GlobalArgs) -> Result<()> {
+    let left_out = options.clusters_and_spares(service).into_iter().skip(count as usize);
+    let places = join_all(left_out.map(served_place)).await;
+    let running: Vec<String> = places.iter().flatten().map(ToString::to_string).collect();
+    if running.is_empty() {
+        return Ok(());
+    }
+    let action = format!(
+        "this leaves {} running, with calls that the restored service will never see",
+        running.join(" and ")
+    );
+    confirm(&action, options)
+}
+
+/// Returns `None` for a spare, and for a cluster that does not answer.
+async fn served_place(listed: ListedCluster) -> Option<Place> {
+    let cluster = listed.cluster.ok()?.without_place();
+    cluster.stored_place().await.ok().flatten()
 }
 
 fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]) -> Result<()> {

@@ -120,13 +120,23 @@ async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
         archives_to_restore(&bank, "-o json") == ["bank-1", "bank-2"]
     };
     wait_until("the archives have the split", has_both).await;
-    assert_eq!(archives_to_restore(&bank, &format!("--at {before} -o json")), ["bank-1"]);
+
+    // The second cluster would go on serving after a restore to before the split.
+    let restore = format!("service restore --from archives/{{name}} --at {before}");
+    bank.check(&restore, 2, "this leaves bank 2 of 2 running");
+    assert_eq!(archives_to_restore(&bank, &format!("--at {before} --yes -o json")), ["bank-1"]);
+    // A stopped cluster needs no consent.
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    let down = format!("tcp://127.0.0.1:{}", free_ports());
+    bank.write("services.toml", listed.replace(&bank.clusters[1].endpoint, &down));
+    bank.check(&restore, 0, "from number 2 on are left out");
+    bank.write("services.toml", listed);
+
     bank.check("backup verify --from archives/{name}", 0, "bank-2: timeline");
     bank.check("--partition 2 cluster status", 0, "verified");
 
     // A file without `count` takes both clusters for partitions, so it cannot go back to before the split.
     bank.list_as_partitions(&[0, 1]);
-    let restore = format!("service restore --from archives/{{name}} --at {before}");
     bank.check(&restore, 2, "give bank `count = 1`");
 
     // With that file, partition 2 stays usable while partition 1 is down.

@@ -241,7 +241,7 @@ async fn start_copy(original: &Bank, moment: &Moment, time_us: u64) -> Bank {
         fs::write(home.join(format!("{name}.toml")), config).unwrap();
     }
     let restore = format!(
-        "service restore --from archives/{{name}} --at {} --config {}/{{name}}.toml --with-access -o json",
+        "service restore --from archives/{{name}} --at {} --config {}/{{name}}.toml --with-access --yes -o json",
         time::show(time_us),
         home.display()
     );
