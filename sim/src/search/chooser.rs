@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::hash::{hash, mix, stem};
 use super::interface::Function;
 use super::knowledge::{CAPABILITY, CLAIMS, Choice, Knowledge};
-use super::memory::{Event, ValueKind};
+use super::memory::Event;
 use super::needs::CallFacts;
 use super::run::Run;
 use super::step::{Action, Call, Sender, StepId};
@@ -28,7 +28,7 @@ const SESSIONS_MAX: usize = 5;
 const DRAWS_MAX: usize = 4;
 /// An advance aims at one of this many next timers.
 pub(super) const TIMERS_MAX: usize = 100;
-/// An advance does not aim at a later time, such as an extreme argument.
+/// An advance does not aim at a later timer, such as one from an extreme argument.
 const WAIT_MAX_US: u64 = 10 * 366 * 86_400 * 1_000_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -76,12 +76,11 @@ impl<'a> Chooser<'a> {
             let usual = scores.usual(choice) + 0.04;
             let curiosity = 1.0 / (1.0 + scores.tries(choice)).powi(2);
             let fit = 0.4 + (scores.hope(choice) / usual).min(2.0) + curiosity;
-            let rarity = (1.0 + scores.total(choice) / 30.0).sqrt().recip();
             // Without any order, `pay` is hopeless.
             let chance =
                 (0.003 + 3.0 * self.knowledge.needs(function.hash).chance(&state)).min(1.0);
             let liking = self.taste.pick(function.hash, [0.0, 1.0, 2.0, 2.0, 3.0, 6.0]);
-            fit * rarity * chance * if self.follows_last_step { 2.0 } else { liking }
+            fit * chance * if self.follows_last_step { 2.0 } else { liking }
         }));
         // The shares of the other steps do not depend on the number of commands.
         let scale = weights.iter().sum::<f32>().max(0.3) / 30.0;
@@ -312,7 +311,7 @@ impl<'a> Chooser<'a> {
         capabilities
     }
 
-    /// Returns the milliseconds of an advance. It mostly ends at or near a timer, or a time in the data.
+    /// Returns the milliseconds of an advance. It mostly ends at or near a timer.
     pub(super) fn wait(&mut self) -> Result<u64, Problem> {
         let mut timers = self.run.machine().first_timers(TIMERS_MAX)?;
         let is_scheduled = |key: &[u8]| key.starts_with(SCHEDULE_PREFIX.as_bytes());
@@ -323,7 +322,6 @@ impl<'a> Chooser<'a> {
             0..=1 => timers.first().map(|(due_us, _)| *due_us),
             2..=3 => self.random.pick(&timers).map(|(due_us, _)| *due_us),
             4..=6 => self.run.newest_timer_us(),
-            7..=8 => self.known_time_us(),
             _ => None,
         };
         let now_us = self.run.machine().time().as_micros();
@@ -343,18 +341,5 @@ impl<'a> Chooser<'a> {
             _ => seconds * 1000,
         };
         Ok(milliseconds.max(1))
-    }
-
-    /// Returns a time that a call or row has had, in microseconds.
-    fn known_time_us(&mut self) -> Option<u64> {
-        /// Times in microseconds are above this, and those in milliseconds below.
-        const MICROSECONDS_MIN: u64 = 100_000_000_000_000;
-        let shelves = self.run.memory().shelves.iter();
-        let times = shelves.filter(|shelf| shelf.source.kind == ValueKind::Time);
-        let times = times.flat_map(|shelf| shelf.values.iter().rev().take(3));
-        let times = times.filter_map(|known| known.value().as_u64());
-        let times = times.map(|time| if time < MICROSECONDS_MIN { time * 1000 } else { time });
-        let now_us = self.run.machine().time().as_micros();
-        self.random.pick(&Vec::from_iter(times.filter(|time_us| *time_us > now_us))).copied()
     }
 }

@@ -167,19 +167,6 @@ impl Scores {
         (general.credit + 1.0) / (general.tries + 2.0)
     }
 
-    /// Returns the total credit of the group of a choice.
-    pub(super) fn total(&self, choice: Choice) -> f32 {
-        self.of(choice.general).credit
-    }
-
-    /// Returns true if a function seldom succeeds in such a state, and most of its calls there do not get this error.
-    pub(super) fn is_near_miss(&self, function: u64, filled: u64, code: Option<u32>) -> bool {
-        let situation = situation(function, filled);
-        let all = self.of(situation);
-        let with_error = self.of(mix(situation, code.map_or(1, u64::from)));
-        all.credit < 0.35 * all.tries && with_error.tries < 0.45 * all.tries
-    }
-
     /// Judges the choices of a step. `situation` names its function and the kind of state. `refusal` is `None` if the step
     /// has had an effect, and otherwise names the reason. A rare reason shows that the call has passed the usual checks.
     pub(super) fn count(&mut self, choices: &[Choice], situation: u64, refusal: Option<u64>) {

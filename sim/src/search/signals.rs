@@ -24,8 +24,6 @@ pub(super) enum Signal {
     Footprint = 8,
     /// A call has changed a row from one shape to another.
     Transition = 6,
-    /// The number of different functions, hooks and timers that have had an effect in the run.
-    Breadth = 5,
     /// The number of rows in a collection.
     Rows = 4,
     /// A call has had an effect beside one, two or more rows of a collection.
@@ -127,7 +125,6 @@ impl Signals {
         }
         if !touched.is_empty() {
             self.operations |= 1 << (operation % 64);
-            features.push(Feature::new(Signal::Breadth, self.breadth().into(), 0));
             for (collection, count) in &self.counts {
                 features.push(Feature::new(
                     Signal::Company,

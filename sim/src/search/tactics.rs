@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::explorer::{Explorer, Stop};
 use super::hash::mix;
 use super::needs::CallFacts;
-use super::run::{Outcome, Run};
+use super::run::Run;
 use super::shrink::linked_to_first_origins;
 use super::signals::{Feature, Signal, bucket};
 use super::step::{Action, Call, Leaf, Link, Origin, Sender, Step, StepId, is_within, parts};
@@ -20,7 +20,6 @@ const STEPS_BEFORE_PURSUIT: u64 = 500;
 const VARIED_CHANGES_MAX: usize = 40;
 /// A streak ends after this many refused rounds in a row.
 const REFUSALS_MAX: u32 = 8;
-const REPAIRS_MAX: usize = 4;
 const BOUNDARIES_MAX: usize = 4;
 const DEADLINE_MAX_MS: i128 = 400 * 86_400_000;
 
@@ -138,49 +137,10 @@ impl<'a> Explorer<'a> {
                 self.take_new(run, Action::Upgrade)?;
             }
             let action = self.choose(run, |chooser| chooser.any_action())?;
-            let outcome = self.take_new(run, action.clone())?.outcome;
-            if let (Action::Call(call), Outcome::Refused(failure)) = (action, outcome) {
-                self.repair(run, call, failure.code())?;
-            }
+            self.take_new(run, action)?;
         }
         if self.steps >= STEPS_BEFORE_PURSUIT {
             self.pursue_timer(run)?;
-        }
-        Ok(())
-    }
-
-    /// Changes a refused call a little and sends it again, if its function seldom succeeds and the error is not its most
-    /// common one. Such a call has mostly just one wrong argument.
-    fn repair(&mut self, run: &mut Run<'a>, mut call: Call, code: Option<u32>) -> Result<(), Stop> {
-        let filled = run.signals().filled_collections();
-        let function = call.function.hash();
-        if !self.knowledge.scores.is_near_miss(function, filled, code)
-            || self.knowledge.needs(function).chance(&CallFacts::of_call(run, &call)) < 0.1
-                && self.random.happens(85)
-        {
-            return Ok(());
-        }
-        for _ in 0..REPAIRS_MAX {
-            let is_large = |leaf: &&Leaf| {
-                let value = call.payload.pointer(&leaf.pointer).and_then(integer_in);
-                value.is_some_and(|value| value != 1)
-                    && leaf.range.as_ref().is_some_and(|range| range.contains(&1))
-            };
-            let amounts = Vec::from_iter(call.leaves.iter().filter(is_large).cloned());
-            let mut changed = call.clone();
-            match self.random.pick(&amounts) {
-                Some(leaf) if self.random.happens(50) => changed.set(&leaf.pointer, 1.into()),
-                _ => self.change_a_part(run, &mut changed),
-            }
-            match self.take_new(run, Action::Call(changed.clone()))?.outcome {
-                Outcome::Refused(failure)
-                    if self.knowledge.scores.is_near_miss(function, filled, failure.code()) =>
-                {
-                    call = changed
-                }
-                Outcome::Refused(_) => {}
-                _ => break,
-            }
         }
         Ok(())
     }
