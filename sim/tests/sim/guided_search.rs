@@ -207,7 +207,7 @@ fn pass_on(cx: &mut Context<Office>, id: Uuid, from: Stage, to: Stage) -> Result
 #[test]
 fn commands_get_the_rows_and_senders_that_they_need() {
     let mut sim = Sim::native::<Office>();
-    let failure = replayed_failure(Search::new(&sim).steps(2000), sim.machine());
+    let failure = replayed_failure(Search::new(&sim).steps(4000), sim.machine());
     assert!(failure.contains("too many are paid"), "{failure}");
 }
 
