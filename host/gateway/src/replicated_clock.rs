@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_runtime::drive::Instant;
 
 /// Slewing changes time by at most this fraction (1/10) of the time that passed.
-const SLEW_PARTS: i64 = 10;
+const SLEW_PARTS: u64 = 10;
 /// The clock jumps if the median was further ahead than this, for this long.
 const FAR_AHEAD: Duration = Duration::from_secs(10);
 /// A larger jump must be right for longer.
@@ -32,6 +32,8 @@ pub(super) struct ReplicatedClock {
     /// Replicated time at `at`, in microseconds since the Unix epoch.
     time_us: u64,
     at: Instant,
+    /// The time to lose from `at` on, by running slower. A step back could undo a time at which a timer was found due.
+    excess_us: u64,
     /// The last time that an operation has got.
     used_us: u64,
     /// The clock was compared with the wall clocks since the election.
@@ -47,6 +49,7 @@ impl ReplicatedClock {
         Self {
             time_us,
             at: now,
+            excess_us: 0,
             used_us: time_us,
             has_compared: false,
             far_ahead_since: None,
@@ -66,15 +69,17 @@ impl ReplicatedClock {
 
     /// Returns the current time, in microseconds since the Unix epoch.
     pub(super) fn now_us(&self, now: Instant) -> u64 {
-        self.time_us + micros(now.saturating_duration_since(self.at))
+        let elapsed_us = micros(now.saturating_duration_since(self.at));
+        self.time_us + elapsed_us - self.excess_us.min(elapsed_us / SLEW_PARTS)
     }
 
     /// Follows the wall clocks of a quorum. They are `None` while too few are known.
     pub(super) fn adjust(&mut self, now: Instant, quorum_clocks_us: Option<Vec<u64>>) {
         let elapsed = now.saturating_duration_since(self.at);
-        let time_us = self.time_us + micros(elapsed);
+        let time_us = self.now_us(now);
         self.at = now;
         self.time_us = time_us;
+        self.excess_us = 0;
         let Some(median_us) = quorum_clocks_us.and_then(lower_median) else {
             return;
         };
@@ -106,8 +111,8 @@ impl ReplicatedClock {
             self.far_ahead_since = None;
             return;
         }
-        let slew_max = micros(elapsed) as i64 / SLEW_PARTS;
-        self.time_us = time_us.saturating_add_signed(behind.clamp(-slew_max, slew_max));
+        self.time_us += median_us.saturating_sub(time_us).min(micros(elapsed) / SLEW_PARTS);
+        self.excess_us = time_us.saturating_sub(median_us);
     }
 }
 
@@ -199,7 +204,20 @@ mod tests {
         let start = start();
         let mut clock = ReplicatedClock::new(10_000_000, start);
         clock.adjust(at(start, 100), Some(vec![1, 2, 3]));
-        assert_eq!(clock.now_us(at(start, 100)), 10_090_000);
+        assert_eq!(clock.now_us(at(start, 100)), 10_100_000);
         assert_eq!(clock.now_us(at(start, 200)), 10_190_000);
+    }
+
+    /// A timer is proposed once the clock shows its time, and its entry gets a time only afterwards.
+    #[test]
+    fn entry_is_never_earlier_than_a_time_that_the_clock_has_shown() {
+        let start = start();
+        let mut clock = ReplicatedClock::new(10_000_000, start);
+        for (tick, wall_us) in (1..).zip([1, 10_150_000, 20_000_000, 1, 1]) {
+            let now = at(start, 100 * tick);
+            let shown_us = clock.now_us(now);
+            clock.adjust(now, Some(vec![wall_us]));
+            assert!(clock.time_for_entry(now, 1) >= shown_us, "{tick}");
+        }
     }
 }
