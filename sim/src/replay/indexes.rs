@@ -18,7 +18,7 @@ use quorate_upgrade::declared::{self, Declared};
 use super::data::{SavedData, SavedView};
 use super::runner::Runner;
 
-/// One call of the module lists the entries of this many rows.
+/// The number of rows whose index entries the module lists in a single call.
 const BATCH_ROWS: usize = 64;
 
 /// Returns the ranges of `data` with outdated entries or totals. `state_version` is that of the saved rows.
